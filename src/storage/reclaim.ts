@@ -73,8 +73,8 @@ export class SpaceTracker {
    * returns false. One call at a time.
    */
   async reclaim(database: Database, end: number, shouldContinue: () => boolean): Promise<boolean> {
-    // `storedBytes` counts only tables. Compacting an empty range makes LevelDB flush its memtable to tables.
-    await database.compact(revisionKey(0, 0), revisionKey(0, 0));
+    // `storedBytes` counts only tables.
+    await flushMemtable(database);
     for (let i = 0; i < this.#from.length; i++) {
       const to = Math.min(end, this.#from[i + 1] ?? end);
       for (let from = this.#from[i]!; from < to; ) {
@@ -105,6 +105,11 @@ export class SpaceTracker {
     this.#from.length = kept + 1;
     this.#bytes.length = kept + 1;
   }
+}
+
+/** Compacting an empty range makes LevelDB flush its memtable, and delete the tables that nothing uses any more. */
+export function flushMemtable(database: Database): Promise<void> {
+  return database.compact(revisionKey(0, 0), revisionKey(0, 0));
 }
 
 function storedIn(database: Database, from: number, to: number): Promise<number> {

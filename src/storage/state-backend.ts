@@ -31,6 +31,7 @@ import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./bloc
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { firstPair, readAhead } from "./read-ahead.ts";
+import { flushMemtable } from "./reclaim.ts";
 import { MANY_RECORDS } from "./replacement-list.ts";
 import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
@@ -629,7 +630,12 @@ export class StateBackend {
     this.droppedBytes = 0;
     await this.sweep();
     try {
-      return await this.#inventory.space.reclaim(this.#database, this.#meta.tally.highestMain + 1, shouldContinue);
+      const end = this.#meta.tally.highestMain + 1;
+      if (!(await this.#inventory.space.reclaim(this.#database, end, shouldContinue))) return false;
+      // The pin of a flush may have kept the tables that the last compaction has replaced.
+      await this.#flushed;
+      await flushMemtable(this.#database);
+      return true;
     } catch (error) {
       if (this.#closed === undefined) throw error;
       return false;

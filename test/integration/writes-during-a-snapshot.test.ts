@@ -21,7 +21,10 @@ test("LevelDB splits no key, and the member starts again", async () => {
   // Each write overwrites the record of a client session, which has the last result.
   const writers = Array.from({ length: 300 }, () => node.client({ exactlyOnce: true }));
   const chunks = client.snapshot(PATIENT)[Symbol.asyncIterator]();
-  while (!readFileSync(join(dir, "state-1", "LOG"), "utf8").includes("compacted to")) {
+  const hasCompacted = () => readFileSync(join(dir, "state-1", "LOG"), "utf8").includes("compacted to");
+  expect(hasCompacted()).toBe(false);
+  // If its compaction is slow, LevelDB holds the writes long before the chunks run out.
+  while (!hasCompacted()) {
     expect((await chunks.next()).done).toBe(false);
     const lease = await client.lease.grant(600, PATIENT);
     await Promise.all(

@@ -2082,7 +2082,11 @@ export const MUTANTS: readonly Mutant[] = [
   tableScan(
     "repeats-records",
     "after a failed scan of the tables, LevelDB's iterator begins again",
-    { in: "ScanIterator.#next", find: "this.#fallback.seek(keyAfter(this.#lastKey));", replace: ";" },
+    {
+      in: "ScanIterator.#next",
+      find: "this.#fallback.seek(concatBytes([this.#lastKey, Uint8Array.of(0)]));",
+      replace: ";",
+    },
     "if a table is gone",
   ),
   {

@@ -25,7 +25,7 @@ import {
 import { createRequire as requireFrom } from "node:module";
 import { dirname, join, resolve } from "node:path";
 import type * as level from "level";
-import { EMPTY } from "../../base/bytes.ts";
+import { concatBytes, EMPTY } from "../../base/bytes.ts";
 import { isError, messageOf, StoreError } from "../../base/errors.ts";
 import { shortLivedTuple } from "../../base/tuple.ts";
 import type {
@@ -47,7 +47,7 @@ import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
 import { TableScan } from "./leveldb-scan.ts";
-import { IteratorSnapshot, keyAfter, type SeekableIterator, withBriefSnapshot } from "./leveldb-snapshot.ts";
+import { IteratorSnapshot, type SeekableIterator, withBriefSnapshot } from "./leveldb-snapshot.ts";
 import { findTableCorruption, readTables, type VerifyOptions } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { pinLevelAddon } from "./pin-addon.ts";
@@ -341,7 +341,7 @@ class ScanIterator implements DatabaseIterator {
       // LevelDB reads the same records, or reports why it cannot.
       this.#scan = Promise.resolve(undefined);
       await scan.close();
-      if (this.#lastKey !== undefined) this.#fallback.seek(keyAfter(this.#lastKey));
+      if (this.#lastKey !== undefined) this.#fallback.seek(concatBytes([this.#lastKey, Uint8Array.of(0)]));
       return this.#fallback.next(count);
     }
   }

@@ -3,16 +3,13 @@
  * can split the versions of a key between two tables, and an old version then comes back. An iterator needs no
  * snapshot once it exists, because it keeps its own tables and memtables.
  */
-import { concatBytes, EMPTY } from "../../base/bytes.ts";
+import { EMPTY } from "../../base/bytes.ts";
 import type { DatabaseIterator } from "../disk.ts";
 
 export interface SeekableIterator extends DatabaseIterator {
   /** Continues with the first key from this one on, also after the end. Not during a read. */
   seek(gte: Uint8Array): void;
 }
-
-/** The lowest key above this one. */
-export const keyAfter = (key: Uint8Array): Uint8Array => concatBytes([key, Uint8Array.of(0)]);
 
 /**
  * Lets `create` pass a snapshot to new iterators, and releases it before it returns. The binding would otherwise give
@@ -63,11 +60,14 @@ export class IteratorSnapshot {
   }
 
   #takeTurns(position: Uint8Array): SeekableIterator {
+    let hasReadPosition = false;
     const read: DatabaseIterator["next"] = async (count) => {
+      // A seek to the last key finds it at once. One beyond it may have to skip deleted records.
       this.#shared.seek(position);
+      if (hasReadPosition) await this.#shared.next(1);
       const pairs = await this.#shared.next(count);
       const last = pairs.at(-1);
-      if (last !== undefined) position = keyAfter(last[0]);
+      if (last !== undefined) [position, hasReadPosition] = [last[0].slice(), true];
       return pairs;
     };
     return {
@@ -77,7 +77,7 @@ export class IteratorSnapshot {
         return pairs;
       },
       seek: (gte) => {
-        position = gte;
+        [position, hasReadPosition] = [gte, false];
       },
       close: async () => {},
     };

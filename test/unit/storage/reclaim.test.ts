@@ -97,6 +97,25 @@ test("later reclaims the tables that a snapshot kept during a LevelDB compaction
   expect(await database.sizeBytes()).toBeLessThan(VALUE_BYTES);
 });
 
+test("frees the tables that flushes have kept during its compactions", async () => {
+  const opening = vi.spyOn(disk, "openDatabase");
+  const state = await open();
+  await write(state, 1, 101, 2);
+  await drop(state, 1, 101, 3);
+  const database: Database = await opening.mock.results[0]!.value;
+  const [compact, writer] = [database.compact.bind(database), database.writer.bind(database)];
+  // Each compaction begins and ends during a flush.
+  vi.spyOn(database, "compact").mockImplementation((gte, lt) => {
+    const batch = writer();
+    const write = batch.write.bind(batch);
+    batch.write = (options) => compact(gte, lt).then(() => write(options));
+    vi.spyOn(database, "writer").mockReturnValueOnce(batch);
+    return state.flush(at(state.appliedIndex + 1, 1));
+  });
+  expect(await state.reclaim()).toBe(true);
+  expect(await state.sizeBytes()).toBeLessThan(FEW);
+});
+
 test("writes no record, because the member goes on after a failed run, and LevelDB could then lose the next flush", async () => {
   const opening = vi.spyOn(disk, "openDatabase");
   const state = await open();
