@@ -1,10 +1,10 @@
-/** Applications test with fake timers. An embedded member must keep running on real time. */
+/**
+ * Applications test with fake timers. An embedded member must keep running on real time. No fake timer fires here, so a member
+ * that waits for one hangs. A short timeout would only measure how fast the modules load.
+ */
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { connect, Mutex, Node, Session } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";
-
-/** Far more than a member needs, and less than one that waits for a fake timer. */
-const ENOUGH_MS = 15_000;
 
 /** Everything that vitest can fake, including what only jest fakes by default. */
 const TIMERS = [
@@ -19,7 +19,7 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
-test("a member with a directory opens, serves and closes while timers are faked", { timeout: ENOUGH_MS }, async () => {
+test("a member with a directory opens, serves and closes while timers are faked", async () => {
   const dir = temporaryDir();
   await using node = await Node.open({ dir });
   const client = node.client();
@@ -27,9 +27,7 @@ test("a member with a directory opens, serves and closes while timers are faked"
   expect((await client.get("a")).kvs[0]?.text()).toBe("1");
 });
 
-test("clients over both protocols write, watch and hold locks while timers are faked", {
-  timeout: ENOUGH_MS,
-}, async () => {
+test("clients over both protocols write, watch and hold locks while timers are faked", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
   const url = node.clientUrl!;
   for (const endpoints of [url, url.replace("ws:", "http:")]) {
@@ -45,7 +43,7 @@ test("clients over both protocols write, watch and hold locks while timers are f
   }
 });
 
-test("a member works if it is imported after timers are faked", { timeout: ENOUGH_MS }, async () => {
+test("a member works if it is imported after timers are faked", async () => {
   vi.resetModules();
   // Later files of this process must not get these copies.
   onTestFinished(() => void vi.resetModules());

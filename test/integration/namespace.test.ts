@@ -160,7 +160,14 @@ const step: fc.Arbitrary<Step> = fc.oneof(
     text: `resign ${hex(k)}`,
     run: (c: ClientView) => services(c).resign({ name: k, key: k, revision: 1, lease: LEASE }),
   })),
-  fc.constant({ text: "time to live", run: (c: ClientView) => c.lease.timeToLive(LEASE, { keys: true }) }),
+  fc.constant({
+    text: "time to live",
+    run: async (c: ClientView) => {
+      // The two leases are granted and read at different times, so their remaining TTLs may differ.
+      const { ttl, ...rest } = await c.lease.timeToLive(LEASE, { keys: true });
+      return { ...rest, isCountingDown: ttl > 0 && ttl <= rest.grantedTtl };
+    },
+  }),
 );
 
 const PREFIXES = ["app/", "a", "a\xff", "\xff", "\xff\xff", "\0", "\0\xff", "a\0"] as const;

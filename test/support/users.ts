@@ -5,6 +5,8 @@ import { prefixEnd } from "../../src/protocol/range.ts";
 import { openNode } from "./node.ts";
 
 export const PASSWORD = "secret";
+/** To start a worker and run bcrypt can outlast a request's default timeout on a busy machine. This one only ends a hang. */
+const HASHING = { timeoutMs: 100_000 };
 
 /** Lets a user, and everybody with the role of its name, read and write the keys with this prefix. */
 export async function grant(root: Pick<Client, "request">, name: string, prefix: string): Promise<void> {
@@ -19,7 +21,7 @@ export async function enableUsers(
   prefixes: Readonly<Record<string, string>> = {},
 ): Promise<void> {
   for (const name of ["root", ...Object.keys(prefixes)]) {
-    await root.request({ kind: "userAdd", name, password: PASSWORD });
+    await root.request({ kind: "userAdd", name, password: PASSWORD }, HASHING);
     await root.request({ kind: "roleAdd", name });
     await root.request({ kind: "userGrantRole", name, role: name });
     if (name !== "root") await grant(root, name, prefixes[name]!);
