@@ -22,9 +22,10 @@ import { areArriving, mayHaveLeader } from "./uploads.ts";
 const DIAL_ERRORS_MAX = 3;
 const STOPPED = "the cluster has stopped cleanly";
 const NO_ROOM = "(docs/operations/troubleshooting.md#a-replica-has-no-room)";
-const NO_USABLE_BACKUP = "no backup is usable, because objects in the target are missing or corrupt";
-const START_EMPTY = "To start empty instead, use a new backup URL";
-const NEEDS_DATA = `Only a replica that still has its data can recover the cluster. ${START_EMPTY}`;
+const NO_USABLE_BACKUP =
+  "no backup is usable, because objects in the target are missing, corrupt, or still being uploaded";
+const NEEDS_DATA =
+  "Only a replica that still has its data can recover the cluster. If all such replicas are lost for good, start empty with a new backup URL";
 export const WAITING_FOR_FOUNDER = "waiting for a replica to start the cluster";
 
 /** For a replica that is founding a generation. */
@@ -165,7 +166,7 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   if (hasNothingToRecover(facts) && (advises || !mayHaveLeader(value))) {
     return `${mayHaveLeader(value) ? unclean : text}, but ${NO_USABLE_BACKUP}${advises ? `. ${NEEDS_DATA}` : ""}`;
   }
-  const remedy = `${config.advice.recover}. ${START_EMPTY}`;
+  const remedy = `${config.advice.recover}. To start empty instead, use a new backup URL`;
   if (!mayHaveLeader(value)) {
     const reachesSeal = value.backups.some((each) => each.isSealed && each.generation === newestGeneration(value));
     const which = reachesSeal ? "that has stopped cleanly" : "whose last backup is corrupt or incomplete";

@@ -141,7 +141,7 @@ export function fileTarget(root: string, tables?: MountTables): BackupTarget {
     return found && read(path, signal);
   };
   const put: BackupTarget["put"] = (name, chunks, signal) =>
-    threads.run(() => ifMounted(() => target.put(name, releasingBetween(chunks, threads), signal)));
+    threads.run(() => ifMounted(() => target.put(name, releasingBetween(chunks, threads), signal)), signal);
   return {
     put: (name, chunks, signal) => guarded(signal, () => put(name, chunks, signal)),
     create: (name, bytes, signal) => serialized(signal, () => target.create(name, bytes, signal)),

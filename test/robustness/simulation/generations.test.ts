@@ -114,7 +114,8 @@ describe("a bootstrap by the target", () => {
 });
 
 describe("the status with a broken chain", () => {
-  const NO_RECOVERY = /^(?!.*(has stopped cleanly|quorate recover)).*no backup is usable.*new backup URL/;
+  const NO_RECOVERY =
+    /^(?!.*(has stopped cleanly|quorate recover)).*no backup is usable.*If all .* lost.*new backup URL/;
   const snapshotOf = (rig: Rig) => nameOf(backupsOf(rig).find(({ log }) => log === undefined)!);
   async function withLog(hosts: readonly string[]): Promise<Rig> {
     const rig = await started(4, hosts, withBackup());

@@ -164,3 +164,13 @@ test("uploads that wait for their sources let other calls run", async () => {
   await Promise.all(uploads);
   expect(await target.list("a/", signal)).toHaveLength(3);
 });
+
+test("an upload that is aborted before its turn leaves the file of its retry alone", async () => {
+  const root = temporaryDir();
+  write(root, "a/1.part");
+  const aborted = new AbortController();
+  const upload = fileTarget(root).put("a/1", Readable.from([Buffer.from("1")]), aborted.signal);
+  aborted.abort();
+  await expect(upload).rejects.toThrow();
+  expect(existsSync(join(root, "a/1.part"))).toBe(true);
+});
