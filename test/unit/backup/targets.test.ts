@@ -159,6 +159,8 @@ describe("file:", () => {
     const chunks = new PassThrough();
     const first = new AbortController();
     const slow = target.put("a/1", chunks, first.signal);
+    // An upload that is aborted before it reads its source may never begin.
+    await expect.poll(() => chunks.listenerCount("readable")).toBe(1);
     first.abort(new StoreError(code));
     expect(await Promise.allSettled([target.list("a/", signal)])).toMatchObject([{ status }]);
     chunks.end("1");
