@@ -43,15 +43,17 @@ function writeVersion(state: StateBackend, version: number): Promise<void> {
 /** A stream verifies all records against the checksums of its own state. */
 async function readAround(snapshots: readonly StateSnapshot[], write: () => Promise<void>): Promise<void> {
   const streams = snapshots.map((snapshot) => snapshot.stream(1)[Symbol.asyncIterator]());
-  await Promise.all(streams.map((stream) => stream.next()));
+  const begun = await Promise.allSettled(streams.map((stream) => stream.next()));
+  expect(begun.filter(({ status }) => status === "rejected")).toEqual([]);
   await write();
-  await Promise.all(
+  const ended = await Promise.allSettled(
     snapshots.map(async (snapshot, i) => {
       expect((await snapshot.read(KEYS[0]!))?.[0]).toBe(1);
       while ((await streams[i]!.next()).done !== true);
       await snapshot.close();
     }),
   );
+  expect(ended.filter(({ status }) => status === "rejected")).toEqual([]);
 }
 
 const READERS: Record<string, (opened: Opened, write: () => Promise<void>) => Promise<void>> = {
