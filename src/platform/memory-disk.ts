@@ -162,6 +162,8 @@ export class MemoryDisk implements Disk {
   onStep: ((what: string, path: string) => void) | undefined;
   /** A write fails with `DISK_FULL` if all files and databases would then take more than this. */
   volumeBytes: number | undefined;
+  /** While this is set, it replaces the option `syncMs`. */
+  syncMs: Latency | undefined;
 
   readonly #clock: Clock;
   readonly #random: Random;
@@ -573,7 +575,7 @@ export class MemoryDisk implements Disk {
       };
       this.onStep?.(`begin ${what}`, path);
       if (processEpoch !== this.processEpoch) return;
-      this.#later(level === "sync" ? this.#latency.sync : this.#latency.write, item, () => {
+      this.#later(level === "sync" ? (this.syncMs ?? this.#latency.sync) : this.#latency.write, item, () => {
         const failing = this.#failing;
         if (failing !== undefined && within(path, failing.path)) {
           this.#failing = undefined;

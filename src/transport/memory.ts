@@ -31,9 +31,17 @@ interface LinkFaults {
   duplicate: number;
   reorder: number;
   delayMs: number;
+  bytesPerMs: number;
 }
 
-const HEALTHY: Readonly<LinkFaults> = { cut: false, loss: 0, duplicate: 0, reorder: 0, delayMs: 0 };
+const HEALTHY: Readonly<LinkFaults> = {
+  cut: false,
+  loss: 0,
+  duplicate: 0,
+  reorder: 0,
+  delayMs: 0,
+  bytesPerMs: Infinity,
+};
 
 type InTransit =
   | { readonly kind: "open" }
@@ -114,6 +122,11 @@ export class MemoryNetwork {
   /** Adds to the latency. Frames stay in order. */
   delay(from: string, to: string, ms: number): void {
     this.#link(from, to).delayMs = ms;
+  }
+
+  /** Limits the bandwidth of each connection. */
+  throttle(from: string, to: string, bytesPerSecond: number): void {
+    this.#link(from, to).bytesPerMs = bytesPerSecond / 1_000;
   }
 
   /** Kills the processes of a host. What they have sent still arrives, then their connections close. */
@@ -231,6 +244,8 @@ class Direction {
   readonly #target: ConnectionEnd;
   readonly #queue: InTransit[] = [];
   #lastAt = 0;
+  /** When the last byte so far has left the sender. */
+  #sentAt = 0;
   /** How many timers fired during a partition. `resume` starts the same number again. */
   #owed = 0;
   waitingBytes = 0;
@@ -256,16 +271,18 @@ class Direction {
       this.waitingBytes += item.bytes.length;
     }
     this.#queue.push(item);
-    this.#schedule();
+    this.#schedule(item.kind === "frame" ? item.bytes.length : 0);
   }
 
   resume(): void {
-    for (; this.#owed > 0; this.#owed--) this.#schedule();
+    for (; this.#owed > 0; this.#owed--) this.#schedule(0);
   }
 
-  #schedule(): void {
+  #schedule(bytes: number): void {
     const { clock } = this.#net;
-    const at = Math.max(this.#lastAt, clock.now() + this.#net.latency(this.#net.link(this.from, this.to)));
+    const link = this.#net.link(this.from, this.to);
+    this.#sentAt = Math.max(this.#sentAt, clock.now()) + bytes / link.bytesPerMs;
+    const at = Math.max(this.#lastAt, this.#sentAt + this.#net.latency(link));
     this.#lastAt = at;
     clock.after(at - clock.now(), () => this.#due());
   }

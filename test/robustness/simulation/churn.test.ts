@@ -1,5 +1,6 @@
 /** A few seeds of `npm run sim -- --churn`. */
 import { expect, test } from "vitest";
+import { GRAY } from "./churn/faults.ts";
 import { type ChurnOptions, simulateChurn } from "./churn/run.ts";
 
 test.for<ChurnOptions>([
@@ -86,6 +87,13 @@ test("a voter that has missed the swaps of all other voters catches up (seed 451
   expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
 });
 
+test.for(GRAY)("every guarantee holds with the fault %s", { tags: ["nightly"], timeout: 300_000 }, async (fault) => {
+  const options = { seed: 19, nodes: 3, bootstrap: "discovery", severity: "survivable", seconds: 5 } as const;
+  const { verdicts, faults } = await simulateChurn({ ...options, faults: [fault] });
+  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+  expect(faults[fault]).toBeGreaterThan(0);
+});
+
 test("the same seed gives the same run", async () => {
   const options = { seed: 6, nodes: 3, severity: "survivable", faults: ["kill during a swap"], seconds: 3 } as const;
   const first = await simulateChurn(options);
@@ -97,6 +105,6 @@ test.for([
   { seed: 2_988_079_444, what: "a seal counts although its members close at once" },
   { seed: 3_999_176_210, what: "without any disk or backup, new replicas ask for a bootstrap" },
 ])("$what (seed $seed)", { tags: ["nightly"] }, async ({ seed }) => {
-  const { verdicts } = await simulateChurn({ seed });
+  const { verdicts } = await simulateChurn({ seed, without: GRAY });
   expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
 });

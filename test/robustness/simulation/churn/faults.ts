@@ -32,6 +32,8 @@ const ROUGH = [
   "kill during a swap",
   "leave",
 ] as const;
+/** Gray failures (decision 81). */
+export const GRAY = ["limping disk", "throttled link", "deploy without handovers"] as const;
 /** These need discovery, or names that are not listed. */
 const WITH_DISCOVERY = [
   ...(["new address", "exchanged addresses", "reused address", "duplicate name", "rollback to the founders"] as const),
@@ -51,6 +53,7 @@ type ChurnFault = (
   | typeof GRACEFUL
   | typeof AT_ONCE
   | typeof ROUGH
+  | typeof GRAY
   | typeof WITH_DISCOVERY
   | typeof WITH_BACKUP
   | typeof RESTARTS
@@ -59,6 +62,8 @@ type ChurnFault = (
 const REPLICAS_MAX = 8;
 /** How long a platform waits for the replicas to be ready, before it continues all the same. */
 const READY_MS = 5_000;
+/** Long enough for the leader to find a member that limps. */
+const LIMP_MS = 18_000;
 const CRASH_MODES: readonly CrashMode[] = ["process", "power loss", "torn write"];
 
 /** About half of the churn faults, and a quarter of the general ones (swarm testing). */
@@ -75,6 +80,7 @@ export function drawFaults({ options }: Fleet, severity: Severity, random: Rando
     ...(options.hasBackup ? [stop, "failing target", "faults during a restart", ...RESTARTS] : []),
     ...churn.slice(1).filter(() => random() < 0.5),
     ...GENERAL.filter(() => random() < 0.25),
+    ...GRAY.filter(() => random() < 0.5),
   ];
 }
 
@@ -274,6 +280,30 @@ export class Churn {
       this.#fleet.stallDisk(host, true);
       await this.#wait(this.#fleet.options.swapAfterMs + ms);
       this.#fleet.stallDisk(host, false);
+    },
+    "limping disk": async (ms) => {
+      const { host } = this.#anyPod();
+      this.#fleet.slowDisk(host, this.#fleet.pick([300, 900, 3_000]));
+      await this.#wait(LIMP_MS + ms);
+      this.#fleet.slowDisk(host, undefined);
+    },
+    "throttled link": async (ms) => {
+      const { host } = this.#anyPod();
+      this.#fleet.throttle(host, this.#fleet.pick([2_000, 10_000, 50_000])!);
+      await this.#wait(LIMP_MS + ms);
+      this.#fleet.throttle(host, Infinity);
+    },
+    "deploy without handovers": async () => {
+      const fleet = this.#fleet;
+      const isFixed = fleet.options.bootstrap === "list";
+      await this.#refill();
+      for (const pod of fleet.kept.slice(0, fleet.options.voters)) {
+        if (isFixed && !this.#destroy(pod)) return;
+        if (isFixed) fleet.create(pod.name, pod.url);
+        else fleet.create();
+        await this.#ready();
+        if (!isFixed && !this.#destroy(pod)) return;
+      }
     },
     "crash loop": async (ms) => {
       const pod = this.#anyPod();

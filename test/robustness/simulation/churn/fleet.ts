@@ -485,6 +485,18 @@ export class Fleet implements FaultControls {
     this.#obstruct(`stall of ${host}`, isStalled);
   }
 
+  /** With undefined, the disk is healthy again. */
+  slowDisk(host: string, syncMs: number | undefined): void {
+    this.world.host(host).disk.syncMs = syncMs;
+    this.#obstruct(`slow disk of ${host}`, syncMs !== undefined);
+  }
+
+  /** Limits the bandwidth to this host. */
+  throttle(host: string, bytesPerSecond: number): void {
+    for (const from of this.world.hostNames) this.world.network.throttle(from, host, bytesPerSecond);
+    this.#obstruct(`throttled link of ${host}`, bytesPerSecond < Infinity);
+  }
+
   pause(host: string, isPaused: boolean): void {
     const process = this.pods.get(host)?.process;
     this.#obstruct(`pause of ${host}`, isPaused);

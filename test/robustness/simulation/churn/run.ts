@@ -44,6 +44,8 @@ export interface ChurnOptions {
   readonly goesBack?: boolean | undefined;
   /** With a backup target: the run ends with a restore of all disks, while the target is up or down. Default with `faults`: "no". */
   readonly restores?: "no" | "target up" | "target down" | undefined;
+  /** These faults are not drawn. So a seed that has found a bug keeps its run when faults are added. */
+  readonly without?: readonly string[];
 }
 
 /** How long the cluster may take to recover after the faults, in addition to the autopilot's own delays. */
@@ -120,7 +122,9 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
     random: world.random("nemesis"),
     controls: fleet,
     custom: churn.faults,
-    kinds: options.faults ?? drawFaults(fleet, severity, world.random("kinds")),
+    kinds:
+      options.faults ??
+      drawFaults(fleet, severity, world.random("kinds")).filter((kind) => !options.without?.includes(kind)),
     onFault: (fault) => history.fault(clock.now(), fault),
   });
   note("churn", "", `${severity}, ${bootstrap}, swapAfterMs ${fleet.options.swapAfterMs}`);
