@@ -52,6 +52,8 @@ kind: Deployment
 metadata:
   name: web
 spec:
+  # If old pods are killed without a handover, the cluster needs this time to swap each voter.
+  minReadySeconds: 10
   selector:
     matchLabels: { app: web }
   template:

@@ -5,6 +5,7 @@
  */
 import type { MemberId } from "../base/ids.ts";
 import { majority } from "../raft/quorum.ts";
+import type { Limp } from "../raft-host/limp-detector.ts";
 import { LEARNERS_MAX } from "../state-machine/members.ts";
 import { isSameAddress } from "../transport/address.ts";
 import { betterZone, crowded, spread } from "./zones.ts";
@@ -23,6 +24,8 @@ interface ObservedReplica {
   readonly ageMs: number;
   /** How often it has lately restarted without closing. */
   readonly crashes: number;
+  /** This process has lately limped, or has stalled as a voter. */
+  readonly hasLimped?: boolean | undefined;
 }
 
 /** A member, as the leader sees it. */
@@ -48,6 +51,12 @@ export interface ObservedMember extends ObservedReplica {
   readonly laggingMs: number;
   /** For how long it has made no progress, although it has not caught up. */
   readonly stalledMs: number;
+  /** Set while it persists entries much later than a quorum without it. Never for the leader, which transfers instead. */
+  readonly limp?: Limp | undefined;
+  /** It has missed the last heartbeats, although its connection may still be open. */
+  readonly isUnresponsive?: boolean | undefined;
+  /** It has called `close()`, and no longer waits for a successor. */
+  readonly isLate?: boolean | undefined;
   /** It reports that a snapshot has not fit on its disk. */
   readonly isDiskFull?: boolean | undefined;
 }
@@ -124,12 +133,16 @@ export const GATHER_LAST_MS = 500;
 /** A learner that has been silent for this long no longer keeps another spare from its copy. */
 const LEARNER_GRACE_MS = 1_500;
 /** A learner is removed after this long without progress. Its successor needs a snapshot, so there is no hurry. */
-const LEARNER_TIMEOUT_MS = 30_000;
+export const LEARNER_TIMEOUT_MS = 30_000;
 /** The same while it is creating its data. That takes about 60 fsyncs, and a removal would repeat them. */
 const CREATION_TIMEOUT_MS = 300_000;
+/** A new replica waits for the swap of a lost voter only if that is due within this time. */
+const SWAP_WAIT_MS_MAX = 60_000;
 
 const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
+/** Such a replica is the last choice for a copy or a vote, whatever its zone is. */
+const isUnreliable = (replica: ObservedReplica): boolean => isCrashLooping(replica) || replica.hasLimped === true;
 /** Such a learner may stay while it creates its data. But its disk may hang, so nothing waits for it. */
 const isOverdue = ({ openingMs, stalledMs }: ObservedMember): boolean =>
   Math.max(openingMs, stalledMs) >= LEARNER_TIMEOUT_MS;
@@ -139,13 +152,31 @@ export function mayVote({ listed }: Pick<Policy, "listed">, name: string): boole
   return listed === undefined || listed.includes(name);
 }
 
-export function isStalled({ swapAfterMs }: Policy, { stalledMs }: ObservedMember): boolean {
+function isStalled({ swapAfterMs }: Policy, { stalledMs }: ObservedMember): boolean {
   return stalledMs >= swapAfterMs;
 }
 
 /** Whether the cluster can count on this member. */
 export function isStaying(policy: Policy, member: ObservedMember): boolean {
   return member.isConnected && member.shutdown === "no" && !isStalled(policy, member);
+}
+
+/** See `Plan.stalled`. */
+export function isTooSlow(policy: Policy, member: ObservedMember): boolean {
+  if (member.isLearner) return member.openingMs >= LEARNER_TIMEOUT_MS;
+  return member.isConnected && (isStalled(policy, member) || member.limp !== undefined);
+}
+
+/**
+ * Whether the closing voters have waited for a successor in vain, and are about to take the quorum with them. After a
+ * seal, the replicas that stay can found the next generation.
+ */
+export function hasHandoverFailed(policy: Policy, { members }: Observation): boolean {
+  const voters = members.filter(({ isLearner }) => !isLearner);
+  const left = voters.filter(({ isConnected, isLate }) => isConnected && !isLate);
+  const mayTakeOver = (member: ObservedMember): boolean =>
+    isStaying(policy, member) && member.limp === undefined && (!member.isLearner || member.isCaughtUp);
+  return voters.some(({ isLate }) => isLate) && left.length < majority(voters.length) && !members.some(mayTakeOver);
 }
 
 /** A member that is cut off may stay. A seal is still safe, because that member can found the next generation. */
@@ -172,7 +203,10 @@ export function decide(policy: Policy, observation: Observation): Decision {
 
 /** Whether time alone may soon change the decision. */
 export function dependsOnTime({ stabilizationMs }: Policy, { members }: Observation): boolean {
-  return members.some(({ isCaughtUp, shutdown, ageMs }) => !isCaughtUp || shutdown !== "no" || ageMs < stabilizationMs);
+  return members.some(
+    ({ isCaughtUp, isUnresponsive, shutdown, ageMs }) =>
+      !isCaughtUp || isUnresponsive || shutdown !== "no" || ageMs < stabilizationMs,
+  );
 }
 
 /**
@@ -261,9 +295,9 @@ function replaceVoters(policy: Policy, observation: Observation, groups: Groups)
   return { kind: "change", promote: [], remove: [replaced], reason: lostData(replaced) };
 }
 
-/** Swaps a voter that works now, if it keeps crashing, or if its zone has too many votes. */
+/** Swaps a voter that works now, if it keeps crashing, if it limps, or if its zone has too many votes. */
 function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change | undefined {
-  const sound = standbys.filter((standby) => standby.ageMs >= policy.stabilizationMs && !isCrashLooping(standby));
+  const sound = standbys.filter((standby) => standby.ageMs >= policy.stabilizationMs && !isUnreliable(standby));
   const swap = (voter: ObservedMember, among: readonly ObservedMember[], reason: string): Change | undefined => {
     const others = staying.filter((other) => other !== voter);
     const promote = successors(among, others, 1);
@@ -272,6 +306,8 @@ function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change
   const looping = voters.find(isCrashLooping);
   if (looping !== undefined) return swap(looping, sound, `${looping.name} keeps crashing`);
   if (staying.length < voters.length) return undefined;
+  const limping = voters.find(({ limp }) => limp !== undefined);
+  if (limping !== undefined) return swap(limping, sound, limps(limping));
   const voter = crowded(voters).find(({ isLeader }) => !isLeader);
   return voter && swap(voter, sound.filter(betterZone(voters)), `the loss of ${voter.zone} would stop the cluster`);
 }
@@ -283,7 +319,7 @@ function successors(
   count: number,
 ): readonly ObservedMember[] {
   const ranked = standbys.toSorted((a, b) => a.crashes - b.crashes || a.startedAt - b.startedAt);
-  return spread(ranked, voters, count, isCrashLooping);
+  return spread(ranked, voters, count, isUnreliable);
 }
 
 /** Adds and removes learners, while no change of the voters is possible. */
@@ -317,19 +353,30 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   const mayTakeOver = (each: Candidate): boolean => !isMember(each) || each.silentMs < policy.swapAfterMs;
   const hasHope = candidates.some(mayTakeOver) || isNeededLater(policy, observation, groups);
   if (closing.length > 0 && hasHope) return { kind: "wait", reason: reason! };
-  // A deploy stops an old replica for each new one that is ready. So no spare is ready before the copies are complete.
+  // A deploy stops an old replica for each new one that is ready. So no new one is ready before a lost voter is swapped.
+  const awaitsSwap = voters.some((voter) => !outgoing.includes(voter) && isLost(policy, voter));
+  if (awaitsSwap && candidates.some(mayTakeOver)) return { kind: "idle", reason, settled: [] };
+  // And no spare is ready before the copies are complete.
   const isComplete = spare === undefined && !wanted.some((each) => isMember(each) && isCopying(policy, each));
   // The member that had a spare's address may still seem connected.
   const free = spares.filter((each) => isComplete && !members.some((member) => hasAddress(member, each)));
   return { kind: "idle", reason, settled: [...standbys, ...free].map(({ id }) => id) };
 }
 
+/** Whether this voter is soon swapped, unless it comes back. */
+function isLost({ swapAfterMs }: Policy, { isConnected, isUnresponsive, stalledMs }: ObservedMember): boolean {
+  return (!isConnected || isUnresponsive === true) && swapAfterMs - stalledMs <= SWAP_WAIT_MS_MAX;
+}
+
 /** The candidates that should have the data: one for each missing voter, and then the standbys. */
 function wantedLearners(policy: Policy, { voters, closing, failed, candidates }: Groups): readonly Candidate[] {
-  const kept = voters.filter((voter) => !closing.includes(voter) && !failed.includes(voter) && !isCrashLooping(voter));
+  const kept = voters.filter(
+    (voter) =>
+      !closing.includes(voter) && !failed.includes(voter) && !isCrashLooping(voter) && voter.limp === undefined,
+  );
   const missing = Math.max(policy.voters, voters.length) - kept.length;
   const isLastResort = (each: Candidate): boolean =>
-    isCrashLooping(each) || (missing > 0 && isMember(each) && !each.isCaughtUp && !isCopying(policy, each));
+    isUnreliable(each) || (missing > 0 && isMember(each) && !each.isCaughtUp && !isCopying(policy, each));
   // After a restart, the replicas that have kept their data come first. A deploy keeps the newest replicas.
   const isCheap = (each: Candidate): number => Number(!isMember(each) && each.needsNoSnapshot === true);
   const ranked = candidates.toSorted(
@@ -414,6 +461,8 @@ function hasAddress({ peerUrls }: ObservedMember, { peerUrl }: ObservedSpare): b
 const shuttingDown = (voters: readonly ObservedMember[]): string =>
   `${namesOf(voters)} ${voters.length === 1 ? "is" : "are"} shutting down`;
 const lostData = ({ name }: ObservedMember): string => `a replica without data has the name or address of ${name}`;
+const limps = ({ name, limp }: ObservedMember): string =>
+  `${name} limps: a quorum commits within ${limp?.commitMs} ms, and it needs over ${limp?.lagMs} ms more`;
 const noProgress = ({ name }: ObservedMember, ms: number): string => `${name} has made no progress for ${ms} ms`;
 
 function shortage(policy: Policy, voters: readonly ObservedMember[]): string {

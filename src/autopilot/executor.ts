@@ -19,8 +19,9 @@ import {
   decide,
   dependsOnTime,
   GATHER_LAST_MS,
-  isStalled,
+  hasHandoverFailed,
   isStaying,
+  isTooSlow,
   mayVote,
   namesOf,
   type Observation,
@@ -131,14 +132,16 @@ export class Executor {
     const { members, shortages } = observation;
     const successors = members.filter((each) => !each.isLeader && !each.isLearner && isStaying(policy, each));
     const { isSealed } = raftHost.machine.generation;
-    const isSealing = isSealed || (this.#options.backups?.hasTarget === true && areAllClosing(observation));
+    const isOutOfTime = !areAllClosing(observation) && hasHandoverFailed(policy, observation);
+    const mustSeal = isOutOfTime || areAllClosing(observation);
+    const isSealing = isSealed || (this.#options.backups?.hasTarget === true && mustSeal);
     this.#allClosingSince = isSealing ? (this.#allClosingSince ?? now) : undefined;
     let decision: Decision;
     if (this.#pending !== undefined) decision = this.#pending;
     else if (isSealed) decision = this.#uploadSeal(reports);
     else if (isJoint(raftHost.conf)) decision = { kind: "wait", reason: "a swap is in flight" };
     else if (!raftHost.conf.voters.includes(raftHost.id)) decision = { kind: "wait", reason: "the leader was removed" };
-    else if (isSealing) decision = this.#seal(reports, term);
+    else if (isSealing) decision = this.#seal(reports, term, isOutOfTime);
     else if (transfers && successors.length > 0 && !this.#leading.hasTransferred) {
       this.#leading.hasTransferred = true;
       decision = { kind: "wait", reason: "the leader is shutting down" };
@@ -177,9 +180,11 @@ export class Executor {
     };
   }
 
-  /** A follower copies what must outlive a leader change. */
-  follow({ status, backoff, suspects }: Plan): void {
+  /** Each member keeps what must outlive a leader change. */
+  follow({ status, backoff, suspects, stalled }: Plan): void {
     const { raftHost, clock } = this.#options;
+    const members = raftHost.machine.members().filter(({ id }) => stalled.includes(id));
+    this.#observer.recordStalled(members, clock.now());
     if (raftHost.soft.role === "leader") return;
     this.#steps = status.steps;
     this.#suspects = suspects;
@@ -190,14 +195,14 @@ export class Executor {
    * An open request may outlast the grace period of its process. So the seal waits only a while for the clients, and longer
    * for a replica that is in use.
    */
-  #seal(reports: readonly Report[], term: Term): Decision {
+  #seal(reports: readonly Report[], term: Term, isOutOfTime: boolean): Decision {
     const { raftHost, clock, backups, drainMs } = this.#options;
     const wait = { kind: "wait", reason: "all replicas are shutting down, and the data is not sealed yet" } as const;
     const isVoterLate = reports.some(({ id, isLate }) => isLate && raftHost.conf.voters.includes(id!));
     const isHeld = reports.some(({ isInUse }) => isInUse) && !isVoterLate;
     const isDrainOver = clock.now() - this.#allClosingSince! >= drainMs;
     const isDue = reports.every(({ isDrained }) => isDrained) || (isDrainOver && !isHeld);
-    if (isDue) this.#track(wait, backups!.seal(term));
+    if (isDue || isOutOfTime) this.#track(wait, backups!.seal(term));
     return wait;
   }
 
@@ -275,7 +280,12 @@ export class Executor {
       commit,
       removed: raftHost.machine.removedMembers,
       sizeOn: this.#sizeOn(totalOf),
-      progressOf: (id) => ({ match: matchOf(id), snapshotChunks: raftHost.snapshotChunksOf(id) }),
+      progressOf: (id) => ({
+        match: matchOf(id),
+        snapshotChunks: raftHost.snapshotChunksOf(id),
+        limp: raftHost.limpDetector?.limpOf(id),
+        isUnresponsive: raftHost.limpDetector?.responds(id) === false,
+      }),
     });
     return { ...observed, recentlyReplaced: [...this.#replacedAt.keys()] };
   }
@@ -411,7 +421,7 @@ function planOf(policy: Policy, { members, spares }: Observation, decision: Deci
     released: releasesClosing(decision) ? members.filter(({ shutdown }) => shutdown !== "no").map(({ id }) => id) : [],
     leaving: members.filter(({ shutdown }) => shutdown === "leaving").map(({ id }) => id),
     settled: decision.kind === "idle" ? decision.settled : [],
-    stalled: voters.filter((voter) => voter.isConnected && isStalled(policy, voter)).map(({ id }) => id),
+    stalled: members.filter((member) => isTooSlow(policy, member)).map(({ id }) => id),
     status: {
       voters: policy.voters,
       standbys: members.filter(({ isLearner, isCaughtUp }) => isLearner && isCaughtUp).map(({ name }) => name),

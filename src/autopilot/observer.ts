@@ -7,11 +7,11 @@ import type { Quotas } from "../platform/limits.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { parseAddress } from "../transport/address.ts";
 import { isTooSmall, type SizeOn } from "./capacity.ts";
-import type { Observation, ObservedMember, Shutdown } from "./decide.ts";
+import { LEARNER_TIMEOUT_MS, type Observation, type ObservedMember, type Shutdown } from "./decide.ts";
 import type { Report } from "./report.ts";
 
 /** The log of a member, as its leader sees it. */
-export interface Progress {
+export interface Progress extends Pick<ObservedMember, "limp" | "isUnresponsive"> {
   readonly match: number;
   /** Grows while a snapshot for the member makes progress. 0 otherwise. */
   readonly snapshotChunks: number;
@@ -54,6 +54,8 @@ interface Process {
   shutdownAt: number;
   /** When its predecessors were found to have crashed. */
   readonly crashedAt: readonly number[];
+  /** When it was last seen to limp, or to stall as a voter. */
+  limpedAt?: number;
 }
 
 interface KnownMember {
@@ -77,6 +79,8 @@ interface CatchUpRound {
 
 /** A crash counts for this long. Kubernetes waits up to five minutes before it restarts a container. */
 const CRASH_MEMORY_MS = 600_000;
+/** A spare writes no log, so nothing shows whether it still limps. It gets another chance after this time. */
+const LIMP_MEMORY_MS = 600_000;
 
 const keyOf = ({ name, peerUrl }: Report): string => `${name} ${peerUrl}`;
 
@@ -109,7 +113,8 @@ export class Observer {
         reports.find((each) => each.id === id) ?? reports.find((each) => each.id === undefined && each.name === name);
       // Copy, because the process may go on under another id.
       if (report !== undefined) known.process = { ...this.#processes.get(keyOf(report))!, report };
-      // A copy can begin only now, so the time before does not count as lag.
+      // A member can catch up only once it has created or opened its data. So the time before does not count as lag.
+      if (report !== undefined && report.id === undefined && !isConnectedTo(id)) known.hasConnected = false;
       if (!known.hasConnected && isConnectedTo(id)) Object.assign(known, { hasConnected: true, round: undefined });
       if (report !== undefined || isConnectedTo(id) || id === self) known.aliveAt = now;
       const isOpening = report !== undefined && !isConnectedTo(id) && id !== self;
@@ -125,6 +130,24 @@ export class Observer {
       if (known.round !== undefined)
         Object.assign(known.round, { startedAt: time, progressAt: time, laggingSince: time });
     }
+  }
+
+  /** Records `Plan.stalled`, which the next leader must know too. */
+  recordStalled(stalled: readonly Member[], now: number): void {
+    for (const { id, isLearner } of stalled) {
+      const known = this.#members.get(id);
+      if (known === undefined) continue;
+      if (!isLearner) this.#recordLimp(known, now);
+      else if (known.openingSince !== undefined) {
+        known.openingSince = Math.min(known.openingSince, now - LEARNER_TIMEOUT_MS);
+      }
+    }
+  }
+
+  #recordLimp(known: KnownMember, now: number): void {
+    const report = known.process?.report;
+    const current = report && this.#processes.get(keyOf(report));
+    if (current !== undefined && current.report.startedAt === report?.startedAt) current.limpedAt = now;
   }
 
   #recordProcess(report: Report, reports: readonly Report[], now: number): void {
@@ -149,7 +172,9 @@ export class Observer {
       const { process, aliveAt } = known;
       const isLeader = id === self;
       const isConnected = isLeader || sight.isConnectedTo(id);
-      const round = isLeader ? undefined : this.#follow(known, sight.progressOf(id), isConnected, sight);
+      const progress = isLeader ? undefined : sight.progressOf(id);
+      const round = progress && this.#follow(known, progress, isConnected, sight);
+      if (progress?.limp !== undefined) this.#recordLimp(known, now);
       const shutdown: Shutdown = process?.report.shutdown ?? "no";
       return {
         ...member,
@@ -164,6 +189,9 @@ export class Observer {
         isCaughtUp: round?.isCaughtUp ?? true,
         laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince),
         stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt),
+        limp: progress?.limp,
+        isUnresponsive: progress?.isUnresponsive,
+        isLate: process?.report.isLate,
         isDiskFull: process?.report.isDiskFull,
       };
     });
@@ -224,5 +252,6 @@ function traitsOf(process: Process | undefined, url: string | undefined, now: nu
     startedAt,
     ageMs: now - (process?.since ?? now),
     crashes: process?.crashedAt.filter((at) => now - at < CRASH_MEMORY_MS).length ?? 0,
+    hasLimped: now - (process?.limpedAt ?? -Infinity) < LIMP_MEMORY_MS,
   };
 }

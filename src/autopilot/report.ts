@@ -68,7 +68,7 @@ export interface Plan {
   readonly leaving: readonly MemberId[];
   /** Standbys, and spares that need no data. The leader is not about to make them voters. */
   readonly settled: readonly MemberId[];
-  /** Voters that are connected, but whose logs do not grow. */
+  /** Voters that are connected, but that limp or whose logs do not grow. Also learners that take too long to open their data. */
   readonly stalled: readonly MemberId[];
   /** How often `swapAfterMs` is doubled now. */
   readonly backoff: number;

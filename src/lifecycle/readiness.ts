@@ -1,7 +1,7 @@
 /** What the application sees of its replica: the role, the readiness, and where its calls go. It is pure. */
 import { type ClusterIdentity, isSameCluster } from "../autopilot/report.ts";
 import type { MemberId } from "../base/ids.ts";
-import { isVoter } from "../raft/membership.ts";
+import { isJoint, isVoter } from "../raft/membership.ts";
 import { CHECKING_BACKUPS } from "../server/services/start-delay.ts";
 import { isGathering, quorumLoss, type ReplicaFacts, type RunningMember } from "./facts.ts";
 import type { ReplicaState } from "./local-replica.ts";
@@ -55,7 +55,10 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const votes = member !== undefined && isVoter(member.conf, id);
   // If a replica whose copy has failed were ready as a spare, a deploy could replace all members by such spares.
   const maySettle = facts.failedCopy === undefined || member !== undefined;
-  const hasSettled = last?.hasSettled === true || votes || (maySettle && plan?.settled.includes(id) === true);
+  // Until a swap is complete, the cluster needs the quorum of the old voters. So a deploy must not stop the next one yet.
+  const isTakingOver = votes && isJoint(member.conf) && !member.conf.votersOutgoing.includes(id);
+  const hasSettled =
+    last?.hasSettled === true || (votes && !isTakingOver) || (maySettle && plan?.settled.includes(id) === true);
   // Between two plans of a leader, the last one counts.
   const isHeld = plan === undefined ? view?.leader !== undefined && last?.holdsClients === true : plan.isForming;
   const holdsClients = isHeld || isGathering(facts);
@@ -127,7 +130,7 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(facts, search);
   if (member?.isCheckingBackups === true) return CHECKING_BACKUPS;
-  if (plan?.stalled.includes(id))
+  if (plan?.stalled.includes(id) && search.members.some((each) => each.id === id && !each.isLearner))
     return shortageReason(facts) ?? "this voter does not keep up with the log: its disk may hang";
   return undefined;
 }

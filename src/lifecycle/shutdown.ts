@@ -52,12 +52,14 @@ export function stoppingOf(facts: ReplicaFacts, search: Search): Stopping | unde
   const { state, exit, member, plan, peers, now } = facts;
   if (exit?.kind !== "close") return undefined;
   if (exit.error !== undefined) return failed(state, exit.error);
-  const isSealing = plan?.isSealing === true || member?.isUploadingSeal === true;
   const isNeeded = !isFree(facts, search);
+  // The leader seals when the time for a handover is up, and needs a quorum for that.
+  const needsSeal = isNeeded && exit.timeoutMs > 0 && facts.config.hasBackup && doAllVotersStop(facts);
+  const isSealing = plan?.isSealing === true || member?.isUploadingSeal === true || (needsSeal && plan !== undefined);
   if (isNeeded && now < (isSealing ? exit.uploadDeadline : exit.deadline)) return undefined;
   if (now < exit.deadline && servesOthers(facts)) return undefined;
   const hasEnded = member?.position.isSealed === true || peers.every(({ shutdown }) => shutdown !== "no");
-  const isLast = hasEnded && !facts.isSuperseded && !facts.isRolledBack;
+  const isLast = (hasEnded || needsSeal) && !facts.isSuperseded && !facts.isRolledBack;
   return {
     kind: "stopping",
     from: state,
@@ -67,6 +69,13 @@ export function stoppingOf(facts: ReplicaFacts, search: Search): Stopping | unde
     isOverdue: isNeeded && exit.timeoutMs > 0,
     isLast,
   };
+}
+
+/** Whether this replica votes, and reaches no working voter that stays. */
+function doAllVotersStop({ id, member, peers, plan }: ReplicaFacts): boolean {
+  if (member === undefined || !isVoter(member.conf, id)) return false;
+  const staying = peers.flatMap((peer) => (peer.shutdown === "no" ? (peer.id ?? []) : []));
+  return !staying.some((other) => isVoter(member.conf, other) && !plan?.stalled.includes(other));
 }
 
 /** Whether another replica that shuts down is still in use, and has no quorum without the voters that shut down. */

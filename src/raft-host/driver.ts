@@ -24,7 +24,7 @@
 import { fail } from "../base/assert.ts";
 import { measure } from "../base/binary.ts";
 import { StoreError } from "../base/errors.ts";
-import type { LeaseId, MemberId, Term } from "../base/ids.ts";
+import { formatId, type LeaseId, type MemberId, type Term } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
@@ -39,8 +39,10 @@ import type { Wal } from "../storage/wal.ts";
 import type { PeerMesh } from "../transport/peers.ts";
 import { BatchDelay, CommitUpdateDelay } from "./adaptive-delay.ts";
 import type { Applier } from "./applier.ts";
+import { type Limp, LimpDetector } from "./limp-detector.ts";
 import type { Proposal, Proposals } from "./proposals.ts";
 import type { Reads } from "./reads.ts";
+import { SlowLeader } from "./slow-leader.ts";
 import { UnplannedLeaderChanges } from "./unplanned-leader-changes.ts";
 
 /**
@@ -60,7 +62,7 @@ export interface DriverOptions {
   readonly proposals: Proposals;
   readonly reads: Reads;
   /** Absent if this member does not listen for other members. */
-  readonly mesh: Pick<PeerMesh, "send" | "flush"> | undefined;
+  readonly mesh: Pick<PeerMesh, "send" | "flush" | "trafficOf"> | undefined;
   readonly tickMs: number;
   readonly electionTicks: number;
   readonly electionTimeoutMs: number;
@@ -107,8 +109,11 @@ export class Driver {
   #writing = false;
   #writeStartedAt = 0;
   #slowWriteReported = false;
-  /** When this member last tried to transfer its leadership because of a slow disk. */
-  #transferredAt = -Infinity;
+  #lastWriteMs = 0;
+  /** The last term for which a leader has transferred its leadership to this member. */
+  #transferredTerm = 0;
+  /** Set while this member leads. */
+  #leading: { readonly detector: LimpDetector; readonly slowLeader: SlowLeader } | undefined;
   #stopped = false;
   readonly #commitUpdateDelay: CommitUpdateDelay;
   readonly #batchDelay: BatchDelay;
@@ -138,6 +143,11 @@ export class Driver {
     this.#lastTickAt = options.clock.now();
     this.#commitUpdateDelay = new CommitUpdateDelay(options.clock, () => this.pump("nothing"));
     this.#batchDelay = new BatchDelay(options.clock, () => this.pump());
+  }
+
+  /** Undefined unless this member leads. */
+  get limpDetector(): LimpDetector | undefined {
+    return this.#leading?.detector;
   }
 
   start(): void {
@@ -208,6 +218,7 @@ export class Driver {
       this.advanceTicks();
       this.#options.raft.step(from, message);
       this.unplannedLeaderChanges.onMessage(message);
+      if (message.kind === "timeoutNow") this.#transferredTerm = message.term + 1;
       const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1;
       const isAppend = message.kind === "append" || message.kind === "appendResponse";
       this.wake(isIdleHeartbeat || (this.#batchDelay.isAlone && isAppend));
@@ -368,6 +379,8 @@ export class Driver {
         reads.leaderChanged();
         this.#retryParked();
       }
+      if (ready.soft.role === "leader") this.#beginLeading();
+      else this.#leading = undefined;
       this.unplannedLeaderChanges.onSoftState(ready.soft);
       this.#host.onSoftState(ready.soft);
     }
@@ -423,7 +436,8 @@ export class Driver {
       await wal.append(record, { stateNumber, seenMembers });
       if (this.#stopped) return;
       this.#slowWriteReported = false;
-      this.#batchDelay.onWritten(clock.now() - this.#writeStartedAt);
+      this.#lastWriteMs = clock.now() - this.#writeStartedAt;
+      this.#batchDelay.onWritten(this.#lastWriteMs);
       for (const waiter of waiters) waiter.done();
       waiters = [];
       if (batch !== undefined) {
@@ -496,24 +510,43 @@ export class Driver {
     if (this.#outbox.length > 0) this.wake();
   }
 
-  /**
-   * If a leader's disk stalls, the leader transfers its leadership, because a follower's disk may work (design section
-   * 4). An attempt blocks proposals for up to an election timeout, so the leader backs off before the next attempt.
-   */
+  #beginLeading(): void {
+    const { raft, mesh, clock, log, tickMs, electionTimeoutMs } = this.#options;
+    const onChange = (id: MemberId, limp: Limp | undefined): void => {
+      const member = formatId(id);
+      if (limp === undefined) log.info({ member }, "a member no longer limps");
+      else log.warn({ member, ...limp }, "a member limps: its disk or its link is much slower than a quorum");
+    };
+    const detector = new LimpDetector({ tickMs, electionTimeoutMs, trafficOf: (id) => mesh?.trafficOf(id), onChange });
+    const status = raft.status();
+    const since = clock.now();
+    detector.tick(since, status);
+    // The last write was this member's vote for itself.
+    const isFastTransferee = this.#transferredTerm === status.term && this.#lastWriteMs < detector.leaderSlowMs;
+    const slowLeader = new SlowLeader({ id: status.id, detector, electionTimeoutMs, since, isFastTransferee });
+    this.#leading = { detector, slowLeader };
+  }
+
+  /** Reports a write that stalls. A leader whose disk hangs or limps transfers its leadership (design section 4). */
   #checkSlowDisk(now: number): void {
     const { raft, electionTimeoutMs, log } = this.#options;
-    if (!this.#writing || now - this.#writeStartedAt < electionTimeoutMs) return;
-    if (!this.#slowWriteReported) {
+    const writingMs = this.#writing ? now - this.#writeStartedAt : 0;
+    if (writingMs >= electionTimeoutMs && !this.#slowWriteReported) {
       this.#slowWriteReported = true;
       this.slowWrites += 1;
-      log.warn({ ms: now - this.#writeStartedAt }, "slow WAL fsync: longer than the election timeout");
+      log.warn({ ms: writingMs }, "slow WAL fsync: longer than the election timeout");
     }
-    if (this.soft.role !== "leader" || now - this.#transferredAt < 2 * electionTimeoutMs) return;
+    if (this.#leading === undefined) return;
+    const { detector, slowLeader } = this.#leading;
     const status = raft.status();
-    // A transfer is already in progress.
-    if (status.leadTransferee !== undefined) return;
-    const best = bestTransferee(status);
-    if (best !== undefined && raft.transferLeader(best)) this.#transferredAt = now;
+    detector.tick(now, status);
+    if (!slowLeader.shouldTransfer(now, writingMs) || status.leadTransferee !== undefined) return;
+    const best = bestTransferee(status, detector);
+    if (best === undefined || !raft.transferLeader(best)) return;
+    slowLeader.onAttempt(now);
+    const fsyncMs = Math.round(Math.max(writingMs, this.#lastWriteMs));
+    const fields = { to: formatId(best), fsyncMs, commitMs: detector.limpOf(status.id)?.commitMs };
+    log.warn(fields, "transferring the leadership, because this member's disk is much slower than a quorum");
   }
 }
 
@@ -540,11 +573,11 @@ function checkApply(wal: Wal, entries: readonly Entry[]): void {
 
 /**
  * The best transferee: the voter with the longest matching log. Recently active members come first, and among them those
- * in state `replicate`: the others may have lost their connection.
+ * in state `replicate`: the others may have lost their connection. Then come those that have not been slow lately.
  */
-export function bestTransferee(status: ReturnType<Raft["status"]>): MemberId | undefined {
-  const rank = ({ recentActive, state }: PeerStatus): number =>
-    2 * Number(recentActive) + Number(state === "replicate");
+export function bestTransferee(status: ReturnType<Raft["status"]>, detector?: LimpDetector): MemberId | undefined {
+  const rank = ({ id, recentActive, state }: PeerStatus): number =>
+    4 * Number(recentActive) + 2 * Number(state === "replicate") + Number(detector?.isSuspect(id) !== true);
   const voters = status.progress.filter((peer) => peer.id !== status.id && !peer.isLearner && mayBeUp(peer));
   return voters.sort((a, b) => rank(b) - rank(a) || b.match - a.match)[0]?.id;
 }

@@ -34,6 +34,7 @@ import { installingSnapshot, type StateSnapshot } from "../storage/state-backend
 import { DIVERGED_MARKER, divergedError, withRecoveryHint } from "./bootstrap/initial-state.ts";
 import type { OpenedMember, OwnedWorld } from "./data-dir/open.ts";
 import { bestTransferee } from "./driver.ts";
+import type { LimpDetector } from "./limp-detector.ts";
 import { checkPeerUrls } from "./membership/membership.ts";
 import type { RaftHostMetrics, RaftHostObserver, Timings } from "./observer.ts";
 import { type CheckedRaftHostOptions, Parts, type Serve } from "./parts.ts";
@@ -374,7 +375,12 @@ export class RaftHost {
 
   /** The bytes that have arrived from another member so far. */
   receivedBytes(member: MemberId): number {
-    return this.#parts.mesh?.receivedBytes(member) ?? 0;
+    return this.#parts.mesh?.trafficOf(member)?.receivedBytes ?? 0;
+  }
+
+  /** Undefined unless this member leads. */
+  get limpDetector(): Pick<LimpDetector, "limpOf" | "responds"> | undefined {
+    return this.#parts.driver.limpDetector;
   }
 
   /** Grows while a snapshot for that member makes progress. 0 otherwise. */
@@ -488,7 +494,7 @@ export class RaftHost {
     if (this.soft.role !== "leader") return;
     const status = this.#parts.raft.status();
     const progress = status.progress.filter(({ id }) => candidates?.includes(id) ?? true);
-    const best = bestTransferee({ ...status, progress });
+    const best = bestTransferee({ ...status, progress }, this.#parts.driver.limpDetector);
     if (best === undefined || !this.transferLeader(best)) return;
     await this.#waitUntil(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
   }

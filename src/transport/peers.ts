@@ -364,9 +364,8 @@ export class PeerMesh {
     return this.#peers.get(id)?.link?.since;
   }
 
-  /** The bytes that have arrived from a peer so far. */
-  receivedBytes(id: MemberId): number {
-    return this.#peers.get(id)?.receivedBytes ?? 0;
+  trafficOf(id: MemberId): Readonly<PeerTraffic> | undefined {
+    return this.#peers.get(id);
   }
 
   /**

@@ -192,6 +192,21 @@ const modelled = (id: string, what: string, edit: Edit, name: string): Mutant =>
   probe: { kind: "small", cases: [`autopilot/${name}`] },
 });
 
+/** Breaks a rule for gray failures. */
+const gray = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `gray-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/robustness/simulation/gray-failures.test.ts", name },
+});
+
+const limp = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `gray-limp-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/raft-host/limp-detector.test.ts", name },
+});
+
 /** These show that the checks of a churn run can fail. */
 const churn = (id: string, what: string, edit: Edit, options: Omit<ChurnOptions, "seed">): Mutant => ({
   id: `churn-${id}`,
@@ -3089,7 +3104,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "seals-at-once",
     "the seal does not wait for requests to drain",
-    { in: "Executor.#seal", find: "if (isDue)", replace: "if (true)" },
+    { in: "Executor.#seal", find: "if (isDue || isOutOfTime)", replace: "if (true)" },
     "lets requests drain first",
   ),
   generation(
@@ -3824,7 +3839,7 @@ export const MUTANTS: readonly Mutant[] = [
   modelled(
     "promotes-looping",
     "a standby that keeps crashing gets the vote of another such replica",
-    { in: "moveVote", find: "&& !isCrashLooping(standby)", replace: "" },
+    { in: "moveVote", find: "&& !isUnreliable(standby)", replace: "" },
     "no-better-standby",
   ),
   modelled(
@@ -3868,6 +3883,186 @@ export const MUTANTS: readonly Mutant[] = [
     "a new leader starts no copy beside a learner whose disk has hung since an earlier term",
     { in: "isCopying", find: "isOverdue(learner)", replace: "false" },
     "after 30 seconds",
+  ),
+  gray(
+    "ready-before-the-swap",
+    "a new replica is ready while a lost voter awaits its swap",
+    { in: "keepLearners", find: "awaitsSwap && ", replace: "false && " },
+    "survives if each old pod is killed",
+  ),
+  gray(
+    "open-connection",
+    "a voter counts as working while its connection is open",
+    { in: "isLost", find: "isUnresponsive === true", replace: "false" },
+    "packets of each old pod",
+  ),
+  gray(
+    "waits-without-successor",
+    "a new replica waits for a swap without a successor",
+    { in: "keepLearners", find: "awaitsSwap && candidates.some(mayTakeOver)", replace: "awaitsSwap" },
+    "no replica may take the vote",
+  ),
+  gray(
+    "waits-an-hour",
+    "a new replica waits for a swap that is far away",
+    { in: "isLost", find: "SWAP_WAIT_MS_MAX", replace: "Infinity" },
+    "an hour away",
+  ),
+  gray(
+    "ready-during-the-swap",
+    "a new voter is ready in the joint configuration",
+    { in: "nextReadiness", find: "!isTakingOver", replace: "true" },
+    "when the swap is complete",
+  ),
+  gray(
+    "leader-stays",
+    "a limping leader keeps its leadership",
+    { in: "SlowLeader.shouldTransfer", find: "isHung || isLimping", replace: "isHung" },
+    "without the autopilot",
+  ),
+  gray(
+    "endless-transfers",
+    "each leader transfers, although leading makes it slow",
+    { in: "SlowLeader.shouldTransfer", find: "&& !this.#isOnProbation", replace: "" },
+    "slow by leading",
+  ),
+  gray(
+    "endless-transfers-if-hung",
+    "the same, with fsyncs above the election timeout",
+    { in: "SlowLeader.shouldTransfer", find: "PROBATION_HANG_FACTOR", replace: "1" },
+    "slow by leading",
+  ),
+  gray(
+    "slow-transferee-stays",
+    "a transferee that was slow before keeps the leadership",
+    { in: "Driver.#beginLeading", find: "this.#lastWriteMs < detector.leaderSlowMs", replace: "true" },
+    "gives back",
+  ),
+  gray(
+    "long-probation",
+    "a healthy transferee stays on probation",
+    { in: "SlowLeader.shouldTransfer", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
+    "a while after",
+  ),
+  gray(
+    "transfer-to-slow-quorum",
+    "a leader transfers although all disks are slow",
+    { in: "SlowLeader.shouldTransfer", find: "!detector.isSlow(id)", replace: "false" },
+    "if all fsyncs",
+  ),
+  gray(
+    "slow-transferee",
+    "a leader transfers to a slow follower",
+    { in: "bestTransferee", find: "detector?.isSuspect(id) !== true", replace: "true" },
+    "does not choose",
+  ),
+  gray(
+    "voter-stays",
+    "a limping voter keeps its vote",
+    { in: "moveVote", find: "limping !== undefined", replace: "false" },
+    "its calls work again",
+  ),
+  gray(
+    "no-copy-for-the-swap",
+    "no spare gets a copy for the vote of a limping voter",
+    { in: "wantedLearners", find: "voter.limp === undefined", replace: "true" },
+    "its calls work again",
+  ),
+  gray(
+    "voter-is-ready",
+    "a limping voter stays ready",
+    { in: "isTooSlow", find: "member.limp !== undefined", replace: "false" },
+    "keeps its vote without",
+  ),
+  gray(
+    "next-leader-forgets",
+    "the next leader does not know who has limped",
+    { in: "Observer.recordStalled", find: "this.#recordLimp(known, now)", replace: "void 0" },
+    "for the sake of its zone",
+  ),
+  gray(
+    "standby-stays",
+    "a limping standby keeps its place",
+    { in: "Observer.observe", find: "progress?.limp !== undefined", replace: "false" },
+    "a standby that limps",
+  ),
+  gray(
+    "slow-standby-is-removed",
+    "the time for which a standby opens its data counts as lag",
+    { in: "Observer.record", find: "known.hasConnected = false", replace: "void 0" },
+    "needs 35 seconds",
+  ),
+  gray(
+    "no-late-seal",
+    "the last voters do not seal while a hung learner stays",
+    { in: "Executor.run", find: "hasHandoverFailed(policy, observation)", replace: "false" },
+    "the voters seal",
+  ),
+  gray(
+    "followers-leave-before-the-seal",
+    "the followers exit when the time for a handover is up",
+    { in: "stoppingOf", find: "needsSeal && plan !== undefined", replace: "false" },
+    "the voters seal",
+  ),
+  gray(
+    "missing-seal-is-silent",
+    "close() hides that the voters have not sealed",
+    { in: "stoppingOf", find: "hasEnded || needsSeal", replace: "hasEnded" },
+    "if they cannot seal",
+  ),
+  gray(
+    "restarted-leader-waits",
+    "a leader that has restarted counts on a hung learner",
+    { in: "Observer.recordStalled", find: "now - LEARNER_TIMEOUT_MS", replace: "now" },
+    "rolling restart",
+  ),
+  limp(
+    "at-once",
+    "one slow sample is a limp",
+    { in: "LimpDetector.#sample", find: "member.scoreMs === LIMP_AFTER_MS", replace: "isSlow" },
+    "only after many seconds",
+  ),
+  limp(
+    "after-a-pause",
+    "one slow write after a pause is a limp",
+    { in: "LimpDetector.#sample", find: "SAMPLE_MS_MAX", replace: "Infinity" },
+    "rare writes",
+  ),
+  limp(
+    "relative",
+    "a member limps without being slow in absolute terms",
+    { in: "LimpDetector.#sample", find: "Math.max(slowMs,", replace: "Math.max(0," },
+    "nobody limps",
+  ),
+  limp(
+    "slow-quorum",
+    "a member limps beside a slow quorum",
+    { in: "LimpDetector.#sample", find: "QUORUM_FACTOR", replace: "0" },
+    "nobody limps",
+  ),
+  limp(
+    "bulk-load",
+    "a member limps because of a bulk load",
+    { in: "LimpDetector.#sample", find: "!isBulkLoad", replace: "true" },
+    "nobody limps",
+  ),
+  limp(
+    "snapshot",
+    "a member limps while it gets a snapshot",
+    { in: "LimpDetector.tick", find: 'peer.state === "replicate"', replace: "true" },
+    "nobody limps",
+  ),
+  limp(
+    "busy-loop",
+    "a busy event loop counts as a slow disk",
+    { in: "LimpDetector.tick", find: "slowMs / ITERATIONS_MIN", replace: "Infinity" },
+    "nobody limps",
+  ),
+  limp(
+    "for-ever",
+    "a limp outlasts the writes",
+    { in: "LimpDetector.tick", find: "EXPIRE_AFTER_MS", replace: "Infinity" },
+    "expires",
   ),
   platform(
     "no-gathering",
@@ -4612,7 +4807,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "every-leader-is-last",
     "a leader that stops alone reports an incomplete backup",
-    { in: "stoppingOf", find: "hasEnded && !facts.isSuperseded", replace: "true" },
+    { in: "stoppingOf", find: "(hasEnded || needsSeal) && !facts.isSuperseded", replace: "true" },
     "a leader that stops alone",
   ),
   restart(

@@ -1,0 +1,50 @@
+/** Decides when a leader transfers its leadership because its disk is slow (decision 81). It is pure, and lives for one term. */
+import type { MemberId } from "../base/ids.ts";
+import type { LimpDetector } from "./limp-detector.ts";
+
+/** A transferee that is not slow after this time has shown that leading does not make it slow. */
+const PROBATION_MIN_MS = 10_000;
+/** Its disk may have failed just after the transfer. So it tries a transfer after this time. */
+const PROBATION_MAX_MS = 600_000;
+/** During the probation, a write counts as hung after this many election timeouts, instead of one. */
+const PROBATION_HANG_FACTOR = 3;
+/** A failed attempt blocks proposals for an election timeout. So the next one waits for this many. */
+const HUNG_BACKOFF_FACTOR = 2;
+const LIMP_BACKOFF_FACTOR = 30;
+
+export interface SlowLeaderOptions {
+  readonly id: MemberId;
+  readonly detector: LimpDetector;
+  readonly electionTimeoutMs: number;
+  /** When this member became the leader. */
+  readonly since: number;
+  /** It got the leadership by a transfer, and its disk was fast until then. */
+  readonly isFastTransferee: boolean;
+}
+
+export class SlowLeader {
+  readonly #options: SlowLeaderOptions;
+  /** If this member is slow now, it has become so by leading. The next leader would be equally slow. */
+  #isOnProbation: boolean;
+  #attemptedAt = -Infinity;
+
+  constructor(options: SlowLeaderOptions) {
+    this.#options = options;
+    this.#isOnProbation = options.isFastTransferee;
+  }
+
+  /** Call this after each tick of the detector. `writingMs` is the age of the WAL write in flight, or 0. */
+  shouldTransfer(now: number, writingMs: number): boolean {
+    const { id, detector, electionTimeoutMs, since } = this.#options;
+    if (now - since >= (detector.isSuspect(id) ? PROBATION_MAX_MS : PROBATION_MIN_MS)) this.#isOnProbation = false;
+    if (!detector.isSlow(id)) return false;
+    const isHung = writingMs >= (this.#isOnProbation ? PROBATION_HANG_FACTOR : 1) * electionTimeoutMs;
+    const isLimping = detector.limpOf(id) !== undefined && !this.#isOnProbation;
+    const backoffMs = (isHung ? HUNG_BACKOFF_FACTOR : LIMP_BACKOFF_FACTOR) * electionTimeoutMs;
+    return (isHung || isLimping) && now - this.#attemptedAt >= backoffMs;
+  }
+
+  onAttempt(now: number): void {
+    this.#attemptedAt = now;
+  }
+}
