@@ -17,11 +17,13 @@
  * 9. The peak RSS and the CPU time of three replicas with backups that take 300 locks a second, against the baseline's.
  * 10. The same for five minutes: idle, and with 10 and 300 locks a second, with and without `thread`. That runs only once.
  * 11. The CPU time of the 400th start of a directory against the 30th.
+ * 12. The slowest median put and lock of five healthy replicas, a minute after the leader's fsyncs began to take 900 ms. The
+ *     same for a client of each member of etcd. That runs only once, and needs `strace`, `etcd` and Go.
  *
  * `--seconds N` is the length of one measurement (default 4, and 30 times that in 6, 8 and 9), and `--rounds N` their number
  * (default 3). `--only NAME` runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup" and "snapshot" (6),
- * "restart", "log", "memory" (9), "pod" (10) or "starts".
- * `--baseline DIR` also runs 5, 8, 9 and the `kill -9` of 7 with the build of another checkout. In 5, only those of its runs
+ * "restart", "log", "memory" (9), "pod" (10), "starts" or "limp".
+ * `--baseline DIR` also runs 5, 8, 9, 12 and the `kill -9` of 7 with the build of another checkout. In 5, only those of its runs
  * count that the data survives. `--megabytes N` replaces the 200 MB of 6 to 8.
  */
 import type { ChildProcess } from "node:child_process";
@@ -37,10 +39,12 @@ import { BACKUP_DEFAULTS } from "../../src/backup/options.ts";
 import type { AutopilotOptions, NodeOptions, Role } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../../test/support/build.ts";
+import { etcd } from "../compare/etcd.ts";
 import { machineLine } from "../support/machine.ts";
 import { Scratch, stop } from "../support/scratch.ts";
 import { formatNumber, median } from "../support/statistics.ts";
 import { MeteredStore } from "./metered-store.ts";
+import { delayFsyncs } from "./slow-disk.ts";
 
 const { values } = flags({
   options: {
@@ -534,6 +538,42 @@ async function measureStarts(): Promise<void> {
   compare("CPU time of the 400th start / the 30th", ["start 400", "start 30"], "ms", ["<=", 1.2]);
 }
 
+const LIMP_CALLS = ["put", "lock"] as const;
+type Latencies = Record<(typeof LIMP_CALLS)[number], number[]> & { readonly failures: number };
+
+async function recordLimp(build: string, leaderPid: number, callers: readonly ChildProcess[]): Promise<void> {
+  await using _slowDisk = await delayFsyncs(scratch, leaderPid, 900);
+  const window = { fromMs: MINUTE_MS, ms: 5 * ms };
+  const results = await Promise.all(callers.map((caller) => ask<Latencies>(caller, "putsAndLocks", window)));
+  console.error(`failed calls, ${build}: ${results.map(({ failures }) => failures).join(", ")}`);
+  for (const call of LIMP_CALLS) {
+    const medians = results.map((latencies) => median(latencies[call]));
+    console.error(`median ${call} of each caller, ${build}: ${medians.map((each) => formatNumber(each)).join(", ")}`);
+    record(`${call}, ${build}`, Math.max(...medians));
+  }
+}
+
+async function measureLimp(): Promise<void> {
+  const contender = etcd(scratch);
+  const builds = baseline === undefined ? { own: undefined } : { own: undefined, baseline };
+  for (const [build, library] of Object.entries(builds)) {
+    const { voters, more } = await startCluster({}, { library });
+    const all = [...voters, ...(await more(3))];
+    const leader = all[(await statusesOf(all)).findIndex(({ isLeader }) => isLeader)]!;
+    const healthy = all.filter((replica) => replica !== leader);
+    await recordLimp(build, leader.pid!, healthy);
+    await killAll(all);
+  }
+  const { members, leader } = await contender.start(scratch, "etcd", 3);
+  const clients = await Promise.all(members.map(({ endpoint }) => start({ endpoints: [`http://${endpoint}`] })));
+  await recordLimp("etcd", (await leader()).pid, clients);
+  await Promise.all([killAll(clients), ...members.map((member) => member.stop("SIGKILL"))]);
+  for (const call of LIMP_CALLS) {
+    compare(`${call} with a limping leader / baseline`, [`${call}, own`, `${call}, baseline`], "ms", ["<=", 0.1]);
+    compare(`the same / ${contender.note}`, [`${call}, own`, `${call}, etcd`], "ms");
+  }
+}
+
 const PARTS = {
   spares: measureSpares,
   standbys: measureStandbys,
@@ -545,6 +585,7 @@ const PARTS = {
   memory: measureMemory,
   pod: measurePod,
   starts: measureStarts,
+  limp: measureLimp,
 };
 const chosen = Object.entries(PARTS).filter(([name]) => name === (values.only ?? name));
 if (chosen.length === 0) throw new Error(`--only is one of ${Object.keys(PARTS).join(", ")}`);

@@ -55,6 +55,23 @@ const commands = {
     }
     return Promise.all(puts);
   },
+  /** Puts and takes a lock, with pauses. Returns the latencies of the calls that began after `fromMs`, also of those that failed. */
+  async putsAndLocks({ fromMs, ms }) {
+    const calls = {
+      put: () => client.put(`key/${process.pid}`, value),
+      lock: () => withLock(client, `locks/${process.pid}`, async () => {}),
+    };
+    const latencies = { put: [], lock: [], failures: 0 };
+    for (const from = performance.now() + fromMs; performance.now() < from + ms; ) {
+      for (const [name, call] of Object.entries(calls)) {
+        const start = performance.now();
+        await call().catch(() => (latencies.failures += Number(start >= from)));
+        if (start >= from) latencies[name].push(performance.now() - start);
+      }
+      await new Promise((resolve) => setTimeout(resolve, 250));
+    }
+    return latencies;
+  },
   /** Returns the puts per second. */
   async write({ ms, callers }) {
     const start = performance.now();
