@@ -126,8 +126,45 @@ const PURE: readonly Rule[] = [
   rule(/\blocaleCompare\b|\btoLocale\w*\b|(?<![\w.])Intl\b/g, "the locale", PURE_REASON, "compare bytes or code units"),
 ];
 
-const PURE_FOLDERS =
-  /^src\/(base|protocol|raft|health|kv|lease|state-machine)\/|^src\/autopilot\/(decide|observer|zones)\.|^src\/lifecycle\/(state|transitions|facts|search|startup|generations|recovery|request-rules|shutdown|readiness|reasons)\.|^src\/backup\/names\./;
+/** The pure folders and files. */
+const PURE_PATHS = [
+  "src/base",
+  "src/protocol",
+  "src/raft",
+  "src/health",
+  "src/kv",
+  "src/lease",
+  "src/state-machine",
+  "src/autopilot/capacity.ts",
+  "src/autopilot/decide.ts",
+  "src/autopilot/observer.ts",
+  "src/autopilot/zones.ts",
+  "src/backup/chain.ts",
+  "src/backup/log-tail.ts",
+  "src/backup/moment.ts",
+  "src/backup/names.ts",
+  "src/backup/ownership.ts",
+  "src/backup/retention.ts",
+  "src/backup/rollback.ts",
+  "src/lifecycle/bootstrap-rules.ts",
+  "src/lifecycle/facts.ts",
+  "src/lifecycle/generations.ts",
+  "src/lifecycle/readiness.ts",
+  "src/lifecycle/reasons.ts",
+  "src/lifecycle/recovery.ts",
+  "src/lifecycle/request-rules.ts",
+  "src/lifecycle/search.ts",
+  "src/lifecycle/shutdown.ts",
+  "src/lifecycle/state.ts",
+  "src/lifecycle/transitions.ts",
+  "src/lifecycle/uploads.ts",
+  "src/platform/limits.ts",
+  "src/raft-host/limp-detector.ts",
+  "src/raft-host/slow-leader.ts",
+];
+const isIn = (file: string, path: string): boolean => file === path || file.startsWith(`${path}/`);
+const isPure = (file: string): boolean => PURE_PATHS.some((path) => isIn(file, path));
+
 /** The shell. Only these files may use the real clock, randomness and I/O. */
 const SHELL =
   /^src\/((platform|transport)\/(node|browser)\/|testing\/sandbox\/|cli\/|ui\/|embed\/((process-)?metrics|thread(-worker)?)\.ts)/;
@@ -184,7 +221,7 @@ function importsOf({ file, text }: Source): readonly { readonly target: string; 
 /** The longest entry of `LAYERS` that contains the file, and the number of its line. */
 function layerOf(file: string): { readonly folder: string; readonly depth: number } | undefined {
   return LAYERS.flatMap((line, depth) => line.map((folder) => ({ folder, depth })))
-    .filter(({ folder }) => file === folder || file.startsWith(`${folder}/`))
+    .filter(({ folder }) => isIn(file, folder))
     .sort((a, b) => b.folder.length - a.folder.length)[0];
 }
 
@@ -296,8 +333,19 @@ describe("architecture", () => {
   });
 
   test("pure folders use no process, console, locale or asynchronous code", () => {
-    const pure = sources.filter(({ file }) => PURE_FOLDERS.test(file));
+    const pure = sources.filter(({ file }) => isPure(file));
     expect(pure.flatMap((source) => ruleProblems(source, PURE))).toEqual([]);
+  });
+
+  test("every path in LAYERS, PURE_PATHS and ALLOWED matches a file", () => {
+    const paths = [...LAYERS.flat(), ...PURE_PATHS, ...ALLOWED.map(({ file }) => file)];
+    expect(paths.filter((path) => !everything.some(({ file }) => isIn(file, path)))).toEqual([]);
+  });
+
+  test("a file that calls itself pure is in PURE_PATHS", () => {
+    const claim = /\bIt is pure\b|\b(as|are|These) pure functions\b/;
+    const claiming = sources.filter(({ text }) => claim.test(text.replaceAll("\n * ", " ")));
+    expect(claiming.map(({ file }) => file).filter((file) => !isPure(file))).toEqual([]);
   });
 
   test("every file in src is reachable from the package's entry points", () => {
