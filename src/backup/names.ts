@@ -21,6 +21,9 @@ export interface Backup extends Position {
   /**
    * Undefined for a snapshot. A log object has the entries after the index `after`. With 0, it has the first entries of its
    * generation, and follows the seal of the previous one.
+   *
+   * Invariant: a restore applies a log object only to a state that it follows without a gap. So the cluster had each
+   * state that a backup restores.
    */
   readonly log?: { readonly after: number; readonly bytes: number } | undefined;
   /** Set if this is no object, but the state after some entry of that log object. */
@@ -31,7 +34,12 @@ export interface Backup extends Position {
 export interface Marker {
   /** The same in all generations of a cluster. */
   readonly id: ClusterId;
-  /** Random for each claim. The members of the generation recognise each other by it. */
+  /**
+   * Random for each claim. The members of the generation recognise each other by it.
+   *
+   * Invariant: a generation has one founder, because a founder starts its member only if the stored marker has its claim.
+   * This needs one target for all replicas, with an atomic create-if-absent, and no clock.
+   */
   readonly peerId: ClusterId;
   /** A replica with another token neither founds, recovers nor writes in this target. */
   readonly clusterToken: string;

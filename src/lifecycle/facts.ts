@@ -166,7 +166,12 @@ export interface ReplicaFacts extends Input {
   readonly plan: Plan | undefined;
   /** The newest later generation that a linked replica belongs to. */
   readonly successor: ClusterIdentity | undefined;
-  /** Another generation may serve, so this one must not. */
+  /**
+   * Another generation may serve, so this one must not.
+   *
+   * Invariant: while it is set, the member rejects new reads and writes. Only a report or a read of the target sets it,
+   * never a timeout. So an old quorum that gets neither serves on.
+   */
   readonly isSuperseded: boolean;
   /** The backups have writes that the disks of this generation have lost. */
   readonly isRolledBack: boolean;

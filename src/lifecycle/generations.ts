@@ -42,12 +42,22 @@ interface Bootstrap extends NextGeneration {
 /** Goes on with a sealed state, which has all writes. */
 interface Restart extends NextGeneration, Pick<Bootstrap, "won"> {
   readonly kind: "restart";
+  /** Invariant: it is the sealed state of the previous generation. Any other state may lack writes, and needs an operator. */
   readonly source: Source;
 }
 
-/** What `recover` has chosen. The source may lack writes. */
+/**
+ * What `recover` has chosen. The source may lack writes.
+ *
+ * Invariant: unless `chosen` or `rollback` is set, no survivor and no usable backup is newer than the source.
+ */
 export interface RecoveryPlan extends NextGeneration {
-  /** The generation begins at `revision`. */
+  /**
+   * The generation begins at `revision`, and its term is at least as high.
+   *
+   * Invariant: no revision, fencing token or term falls. `revision` is above all known ones. It is above those of lost
+   * writes only if the wall clocks are about right: see `revisionAbove`.
+   */
   readonly recovery: { readonly revision: number; readonly lockDelayMs: number };
   /** The newest upload, if it is newer than the source, and no chain reaches it. */
   readonly unreachable: Position | undefined;

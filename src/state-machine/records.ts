@@ -58,7 +58,12 @@ export const GENERATION_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 3);
 /** A cluster begins a new generation after a clean stop of all its replicas, and at a recovery. */
 export interface Generation {
   readonly number: number;
-  /** The state has all writes of the generation, and accepts no more. */
+  /**
+   * The state has all writes of the generation.
+   *
+   * Invariant: no write follows a seal. Each command is rejected, except `clusterFound`, which begins the next generation.
+   * The seal is a log entry, so this needs neither the backup target nor a clock.
+   */
   readonly isSealed: boolean;
   /**
    * After a seal, the `time` of the marker that the leader has seen. Only the backup target with this marker may choose the
@@ -70,8 +75,9 @@ export interface Generation {
   /** Identifies the URL of the backup target that the cluster has used last. 0 if it has used none. */
   readonly targetId: number;
   /**
-   * Set once the backup target has proved that the disks went back in time: to this revision, or to a later one. The state
-   * then accepts no more writes. Otherwise 0.
+   * Set once the backup target has proved that the disks went back in time: to this revision, or to a later one. Otherwise 0.
+   *
+   * Invariant: while it is set, the state accepts no write and no seal, and the cluster changes no backup.
    */
   readonly rolledBackTo: number;
 }
