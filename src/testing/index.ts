@@ -26,7 +26,7 @@ export {
   simulate,
 } from "./simulate/simulate.ts";
 
-// --- Simulated clusters (unstable): docs/guide/testing.md ---
+// --- Simulated clusters (unstable): docs/reference/simulation.md ---
 
 export { type ClusterOptions, type LinkFaults, SimulatedCluster } from "./cluster.ts";
 export { type CrashMode, SimulatedWorld, type WorldOptions } from "./world.ts";
@@ -47,7 +47,7 @@ export {
   type Operation,
 } from "./history.ts";
 
-// --- Checkers (unstable): docs/guide/testing.md ---
+// --- Checkers (unstable): docs/reference/simulation.md ---
 
 export {
   type CommittedWrite,

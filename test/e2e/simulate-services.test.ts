@@ -10,9 +10,10 @@ import { withOwnSeeds } from "../support/simulation.ts";
 withOwnSeeds();
 vi.setConfig({ testTimeout: 600_000 });
 
-/** The code block of the guide that begins with this file name. */
+/** The code block of the guide or the reference that begins with this file name. */
 function guideFile(name: string): string {
-  const blocks = readFileSync("docs/guide/testing.md", "utf8").split("```");
+  const pages = ["docs/guide/testing.md", "docs/reference/simulation.md"];
+  const blocks = pages.flatMap((page) => readFileSync(page, "utf8").split("```"));
   return blocks.find((block) => block.startsWith(`js\n// ${name}\n`))!.slice("js\n".length);
 }
 

@@ -28,6 +28,7 @@ const PAGES = [
   ...GUIDES.map((name) => `docs/guide/${name}`),
   "docs/operations/configuration.md",
   "docs/operations/manual-membership.md",
+  "docs/reference/simulation.md",
   "docs/internals/raft.md",
   "docs/internals/tour.md",
 ];
@@ -70,7 +71,7 @@ describe.each(PAGES)("%s", (page) => {
       const imports = text.match(/^import .*\n/gm)?.filter((line) => !line.includes('"vitest"')) ?? [];
       writeFileSync(
         file,
-        `import * as v from "valibot";\nimport { expect } from "vitest";\nimport * as quorate from "../src/index.ts";\n` +
+        `import * as v from "valibot";\nimport { expect, vi } from "vitest";\nimport * as quorate from "../src/index.ts";\n` +
           `${imports.join("")}export async function run(node) {\nconst tests = [];\n` +
           `const test = (_, body) => tests.push(body());\nconst { ${Object.keys(quorate).join(", ")} } = quorate;\n` +
           `const client = node.client();\nawait (async () => {\n${text.replace(/^import .*\n/gm, "")}})();\nawait Promise.all(tests);\n}\n`,

@@ -108,8 +108,8 @@ test("Vitest gives the same trace", async () => {
   expect(await recorded(dir, process.execPath, ...VITEST)).toBe(await expected());
 });
 
-test("the first example of the guide fails as the guide says, and its fix survives the same faults", async () => {
-  const guide = readFileSync("docs/guide/testing.md", "utf8");
+test("the first simulation of the guide fails as the guide says, and its fix survives the same faults", async () => {
+  const guide = readFileSync("docs/guide/testing.md", "utf8").split("## Find a bug")[1]!;
   const [buggy, printed, fix] = [...guide.matchAll(/```\w+\n([\s\S]*?)```/g)].map(([, block]) => block!);
   const dir = project(
     "wallet.test.js",
