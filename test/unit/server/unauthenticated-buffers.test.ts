@@ -1,6 +1,6 @@
 /**
  * What an unauthenticated caller has sent earlier must not cost more later than it was charged: neither memory that stays,
- * nor work that a few last bytes start (docs/reference/limits.md).
+ * nor work that a few last bytes start (SECURITY.md).
  */
 import { createHook } from "node:async_hooks";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";

@@ -1,5 +1,5 @@
 /**
- * Limits on the work that callers cause before they authenticate (docs/reference/limits.md). Their memory is covered in
+ * Limits on the work that callers cause before they authenticate (SECURITY.md). Their memory is covered in
  * client-memory.test.ts.
  */
 import { once } from "node:events";
