@@ -175,7 +175,7 @@ export function hasHandoverFailed(policy: Policy, { members }: Observation): boo
   const voters = members.filter(({ isLearner }) => !isLearner);
   const left = voters.filter(({ isConnected, isLate }) => isConnected && !isLate);
   const mayTakeOver = (member: ObservedMember): boolean =>
-    isStaying(policy, member) && member.limp === undefined && (!member.isLearner || member.isCaughtUp);
+    isStaying(policy, member) && member.isCaughtUp && (member.isLeader || !member.hasLimped);
   return voters.some(({ isLate }) => isLate) && left.length < majority(voters.length) && !members.some(mayTakeOver);
 }
 

@@ -54,12 +54,15 @@ export function stoppingOf(facts: ReplicaFacts, search: Search): Stopping | unde
   if (exit.error !== undefined) return failed(state, exit.error);
   const isNeeded = !isFree(facts, search);
   // The leader seals when the time for a handover is up, and needs a quorum for that.
-  const needsSeal = isNeeded && exit.timeoutMs > 0 && facts.config.hasBackup && doAllVotersStop(facts);
+  const needsSeal = isNeeded && exit.timeoutMs > 0 && facts.config.hasBackup && losesQuorum(facts);
   const isSealing = plan?.isSealing === true || member?.isUploadingSeal === true || (needsSeal && plan !== undefined);
   if (isNeeded && now < (isSealing ? exit.uploadDeadline : exit.deadline)) return undefined;
   if (now < exit.deadline && servesOthers(facts)) return undefined;
   const hasEnded = member?.position.isSealed === true || peers.every(({ shutdown }) => shutdown !== "no");
-  const isLast = (hasEnded || needsSeal) && !facts.isSuperseded && !facts.isRolledBack;
+  // A voter that is only cut off may go on with the others.
+  const mayVoterStay = member?.conf.voters.some((voter) => search.staying.has(voter)) === true;
+  const lacksSeal = needsSeal && (plan?.isSealing === true || !mayVoterStay);
+  const isLast = (hasEnded || lacksSeal) && !facts.isSuperseded && !facts.isRolledBack;
   return {
     kind: "stopping",
     from: state,
@@ -71,18 +74,17 @@ export function stoppingOf(facts: ReplicaFacts, search: Search): Stopping | unde
   };
 }
 
-/** Whether this replica votes, and reaches no working voter that stays. */
-function doAllVotersStop({ id, member, peers, plan }: ReplicaFacts): boolean {
-  if (member === undefined || !isVoter(member.conf, id)) return false;
-  const staying = peers.flatMap((peer) => (peer.shutdown === "no" ? (peer.id ?? []) : []));
-  return !staying.some((other) => isVoter(member.conf, other) && !plan?.stalled.includes(other));
+/** Whether this replica votes, and the replicas that stay have no quorum. */
+function losesQuorum({ id, member, peers, view }: ReplicaFacts): boolean {
+  if (member === undefined || !isVoter(member.conf, id) || view === undefined) return false;
+  const staying = peers.filter(({ shutdown }) => shutdown === "no").map((peer) => peer.id);
+  return lostQuorum(view, (voter) => staying.includes(voter)) !== undefined;
 }
 
 /** Whether another replica that shuts down is still in use, and has no quorum without the voters that shut down. */
-function servesOthers({ id, member, peers, view, isOver }: ReplicaFacts): boolean {
-  if (member === undefined || !isVoter(member.conf, id) || view?.leader === undefined || isOver) return false;
-  const staying = peers.filter(({ shutdown }) => shutdown === "no").map((peer) => peer.id);
-  return peers.some(({ isInUse }) => isInUse) && lostQuorum(view, (voter) => staying.includes(voter)) !== undefined;
+function servesOthers(facts: ReplicaFacts): boolean {
+  const { peers, view, isOver } = facts;
+  return view?.leader !== undefined && !isOver && peers.some(({ isInUse }) => isInUse) && losesQuorum(facts);
 }
 
 /** The last stop may have failed to upload the seal. Its error must not vanish because the replica is started and stopped again. */

@@ -110,8 +110,8 @@ export class Driver {
   #writeStartedAt = 0;
   #slowWriteReported = false;
   #lastWriteMs = 0;
-  /** The last term for which a leader has transferred its leadership to this member. */
-  #transferredTerm = 0;
+  /** The last leader that has transferred its leadership to this member, and its term. */
+  #transfer: { readonly from: MemberId; readonly term: Term } | undefined;
   /** Set while this member leads. */
   #leading: { readonly detector: LimpDetector; readonly slowLeader: SlowLeader } | undefined;
   #stopped = false;
@@ -218,7 +218,7 @@ export class Driver {
       this.advanceTicks();
       this.#options.raft.step(from, message);
       this.unplannedLeaderChanges.onMessage(message);
-      if (message.kind === "timeoutNow") this.#transferredTerm = message.term + 1;
+      if (message.kind === "timeoutNow") this.#transfer = { from, term: message.term };
       const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1;
       const isAppend = message.kind === "append" || message.kind === "appendResponse";
       this.wake(isIdleHeartbeat || (this.#batchDelay.isAlone && isAppend));
@@ -522,8 +522,9 @@ export class Driver {
     const since = clock.now();
     detector.tick(since, status);
     // The last write was this member's vote for itself.
-    const isFastTransferee = this.#transferredTerm === status.term && this.#lastWriteMs < detector.leaderSlowMs;
-    const slowLeader = new SlowLeader({ id: status.id, detector, electionTimeoutMs, since, isFastTransferee });
+    const wasFast = this.#lastWriteMs < detector.leaderSlowMs;
+    const predecessor = wasFast && this.#transfer?.term === status.term - 1 ? this.#transfer.from : undefined;
+    const slowLeader = new SlowLeader({ id: status.id, detector, electionTimeoutMs, since, predecessor });
     this.#leading = { detector, slowLeader };
   }
 

@@ -14,8 +14,8 @@ const FOLLOWER_SLOW_MS = 500;
 /** The leader delays more callers, and a transfer costs less than a swap. */
 const LEADER_SLOW_MS = 200;
 /** That delay must also be this multiple of the time that the commit took. Otherwise the quorum is slow too. */
-const QUORUM_FACTOR = 3;
-/** A commit may have waited for a partition to heal. It must not hide a hung disk for three times as long. */
+const QUORUM_FACTOR = 2;
+/** A commit may have waited for a partition to heal. It must not hide a hung disk for twice as long. */
 const COMMIT_MS_MAX = 3_000;
 /**
  * The delay must span this many iterations of the member's event loop. A busy loop has few, so it is no slow disk.
@@ -149,8 +149,9 @@ export class LimpDetector {
     const now = this.#now;
     if (member.sample !== undefined) {
       const { entry, lagMs, startedAt } = member.sample;
-      const commitMs = (entry.committedAt ?? now) - entry.appendedAt;
-      const isLate = lagMs >= Math.max(slowMs, QUORUM_FACTOR * Math.min(commitMs, COMMIT_MS_MAX));
+      const { appendedAt, committedAt = now } = entry;
+      const commitMs = committedAt - appendedAt;
+      const isLate = lagMs >= slowMs && now - committedAt >= QUORUM_FACTOR * Math.min(commitMs, COMMIT_MS_MAX);
       if (!isLate && match < entry.index) return;
       const isBulkLoad = sentBytes - member.sample.sentBytes >= BULK_BYTES_PER_MS * (now - startedAt);
       const isSlow = isLate && !isBulkLoad;
@@ -161,7 +162,7 @@ export class LimpDetector {
       member.last = { index: entry.index, at: now, isSlow };
       member.sample = undefined;
       if (member.scoreMs === LIMP_AFTER_MS && member.limp === undefined) {
-        this.#setLimp(id, member, { commitMs: Math.round(commitMs), lagMs: Math.round(lagMs) });
+        this.#setLimp(id, member, { commitMs: Math.round(commitMs), lagMs: Math.round(now - committedAt) });
       }
     }
     if (this.#newest.index > member.last.index) {

@@ -3,7 +3,7 @@ import type { MemberId } from "../base/ids.ts";
 import type { LimpDetector } from "./limp-detector.ts";
 
 /** A transferee that is not slow after this time has shown that leading does not make it slow. */
-const PROBATION_MIN_MS = 10_000;
+const PROBATION_MIN_MS = 30_000;
 /** Its disk may have failed just after the transfer. So it tries a transfer after this time. */
 const PROBATION_MAX_MS = 600_000;
 /** During the probation, a write counts as hung after this many election timeouts, instead of one. */
@@ -18,8 +18,8 @@ export interface SlowLeaderOptions {
   readonly electionTimeoutMs: number;
   /** When this member became the leader. */
   readonly since: number;
-  /** It got the leadership by a transfer, and its disk was fast until then. */
-  readonly isFastTransferee: boolean;
+  /** The member that has transferred the leadership to this one, if this one's disk was fast until then. */
+  readonly predecessor: MemberId | undefined;
 }
 
 export class SlowLeader {
@@ -30,13 +30,13 @@ export class SlowLeader {
 
   constructor(options: SlowLeaderOptions) {
     this.#options = options;
-    this.#isOnProbation = options.isFastTransferee;
+    this.#isOnProbation = options.predecessor !== undefined;
   }
 
   /** Call this after each tick of the detector. `writingMs` is the age of the WAL write in flight, or 0. */
   shouldTransfer(now: number, writingMs: number): boolean {
-    const { id, detector, electionTimeoutMs, since } = this.#options;
-    if (now - since >= (detector.isSuspect(id) ? PROBATION_MAX_MS : PROBATION_MIN_MS)) this.#isOnProbation = false;
+    const { id, detector, electionTimeoutMs } = this.#options;
+    this.#isOnProbation &&= !this.#endsProbation(now);
     if (!detector.isSlow(id)) return false;
     const isHung = writingMs >= (this.#isOnProbation ? PROBATION_HANG_FACTOR : 1) * electionTimeoutMs;
     const isLimping = detector.limpOf(id) !== undefined && !this.#isOnProbation;
@@ -46,5 +46,12 @@ export class SlowLeader {
 
   onAttempt(now: number): void {
     this.#attemptedAt = now;
+  }
+
+  #endsProbation(now: number): boolean {
+    const { id, detector, electionTimeoutMs, since, predecessor } = this.#options;
+    // A predecessor that is gone has transferred because it was closing, or because its own disk was sick.
+    if (now - since >= electionTimeoutMs && !detector.responds(predecessor!)) return true;
+    return now - since >= (detector.isSuspect(id) ? PROBATION_MAX_MS : PROBATION_MIN_MS);
   }
 }

@@ -3941,7 +3941,7 @@ export const MUTANTS: readonly Mutant[] = [
   gray(
     "long-probation",
     "a healthy transferee stays on probation",
-    { in: "SlowLeader.shouldTransfer", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
+    { in: "SlowLeader.#endsProbation", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
     "a while after",
   ),
   gray(
@@ -3949,6 +3949,24 @@ export const MUTANTS: readonly Mutant[] = [
     "a leader transfers although all disks are slow",
     { in: "SlowLeader.shouldTransfer", find: "!detector.isSlow(id)", replace: "false" },
     "if all fsyncs",
+  ),
+  gray(
+    "probation-after-a-deploy",
+    "each handover begins a probation",
+    { in: "SlowLeader.#endsProbation", find: "!detector.responds(predecessor!)", replace: "false" },
+    "a deploy has made",
+  ),
+  gray(
+    "cut-off-leader-is-last",
+    "a leader behind a partition reports a missing seal",
+    { in: "stoppingOf", find: "!mayVoterStay", replace: "true" },
+    "behind a partition",
+  ),
+  gray(
+    "busy-leader-stays",
+    "a busy event loop hides a hung disk",
+    { in: "LimpDetector.#sample", find: "now - committedAt >=", replace: "lagMs >=" },
+    "busy too",
   ),
   gray(
     "slow-transferee",
@@ -4007,7 +4025,7 @@ export const MUTANTS: readonly Mutant[] = [
   gray(
     "missing-seal-is-silent",
     "close() hides that the voters have not sealed",
-    { in: "stoppingOf", find: "hasEnded || needsSeal", replace: "hasEnded" },
+    { in: "stoppingOf", find: "hasEnded || lacksSeal", replace: "hasEnded" },
     "if they cannot seal",
   ),
   gray(
@@ -4031,7 +4049,7 @@ export const MUTANTS: readonly Mutant[] = [
   limp(
     "relative",
     "a member limps without being slow in absolute terms",
-    { in: "LimpDetector.#sample", find: "Math.max(slowMs,", replace: "Math.max(0," },
+    { in: "LimpDetector.#sample", find: "lagMs >= slowMs", replace: "true" },
     "nobody limps",
   ),
   limp(
@@ -4807,7 +4825,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "every-leader-is-last",
     "a leader that stops alone reports an incomplete backup",
-    { in: "stoppingOf", find: "(hasEnded || needsSeal) && !facts.isSuperseded", replace: "true" },
+    { in: "stoppingOf", find: "(hasEnded || lacksSeal) && !facts.isSuperseded", replace: "true" },
     "a leader that stops alone",
   ),
   restart(

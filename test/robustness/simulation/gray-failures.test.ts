@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { withLock } from "../../../src/concurrency/lock.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
-import { keepWriting, rollOut, transfersOf } from "../../support/gray-failures.ts";
+import { keepBusy, keepWriting, rollOut, transfersOf } from "../../support/gray-failures.ts";
 import {
   FIVE,
   FOUR,
@@ -159,10 +159,28 @@ describe("a leader that limps", () => {
     const rig = await started(9, THREE);
     const next = followersOf(rig)[0]!;
     await transferTo(rig, next);
-    await rig.world.runFor(11_000);
+    await rig.world.runFor(31_000);
     setSyncMs(rig, next, 900);
     keepWriting(rig, next);
     await rig.until(() => transfersOf(rig).length === 1, 25_000);
+  });
+
+  test("transfers if its disk fails just after a deploy has made it the leader", async () => {
+    const rig = await started(19, FOUR);
+    await rig.close(rig.replicas.leader!);
+    setSyncMs(rig, rig.replicas.leader!, 900);
+    keepWriting(rig, rig.replicas.leader!);
+    await rig.until(() => transfersOf(rig).length === 1, 25_000);
+  });
+
+  test("transfers if its event loop is busy too", async () => {
+    const rig = await started(20, THREE);
+    const leader = rig.replicas.leader!;
+    keepBusy(rig, () => leader, 500, 1);
+    await rig.world.runFor(600);
+    rig.world.host(leader).disk.stall(true);
+    keepWriting(rig, leader);
+    await rig.until(() => transfersOf(rig).length === 1, 6_000);
   });
 
   test("transfers if its disk hangs just after it has taken over", async () => {
@@ -271,6 +289,33 @@ test("a standby that needs 35 seconds to open its data keeps its copy", async ()
   keepWriting(rig, rig.replicas.leader!, 1_000);
   await rig.ready(40_000);
   expect(stepsOf(rig)).toEqual(steps);
+});
+
+test.for([800, 3_000])("two voters seal if they stop beside one with fsyncs of %i ms", async (ms) => {
+  const rig = await started(21, THREE, withBackup());
+  const slow = followersOf(rig)[0]!;
+  keepWriting(rig, rig.replicas.leader!);
+  setSyncMs(rig, slow, ms);
+  await rig.until(() => !rig.stateOf(slow).isReady, 30_000);
+  await rig.world.settle(Promise.all(THREE.filter((host) => host !== slow).map((host) => rig.replicas.close(host))));
+  setSyncMs(rig, slow, undefined);
+  await rig.world.runFor(5_000);
+  await rig.ready(30_000);
+  expect([await rig.get(slow), rig.replicas.failures]).toEqual(["1", []]);
+});
+
+test("a leader that closes behind a partition reports no missing seal", async () => {
+  const rig = await started(22, FIVE, withBackup());
+  const minority = [rig.replicas.leader!, rig.replicas.withRole("standby")[0]!];
+  await rig.world.runFor(1_000);
+  await rig.put(minority[0]!, "in no backup");
+  partition(
+    rig,
+    minority,
+    FIVE.filter((host) => !minority.includes(host)),
+  );
+  await rig.world.settle(rig.replicas.close(minority[0]!));
+  expect(rig.replicas.failures).toEqual([]);
 });
 
 describe("beside a learner whose disk hangs", () => {

@@ -87,14 +87,14 @@ test("a member of the fastest quorum never limps", () => {
   const property = fc.property(latencies, fc.constantFrom(20, 100, 1_000), (latencies, writeEveryMs) => {
     const commitMs = latencies.toSorted((a, b) => a - b)[1]!;
     const limping = setUp().run(25_000, { latencies, writeEveryMs });
-    return limping.every((id) => latencies[IDS.indexOf(id)]! > 3 * commitMs);
+    return limping.every((id) => latencies[IDS.indexOf(id)]! > 2 * commitMs);
   });
   fc.assert(property, { numRuns: 30 });
 });
 
 test("a transferee that limps at once transfers after ten minutes, and backs off after a failed attempt", () => {
   const { detector, run } = setUp();
-  const leader = new SlowLeader({ id: LEADER, detector, electionTimeoutMs: 1_000, since: 0, isFastTransferee: true });
+  const leader = new SlowLeader({ id: LEADER, detector, electionTimeoutMs: 1_000, since: 0, predecessor: FOLLOWER });
   expect(run(20_000, { latencies: [900, 1, 1] })).toEqual([LEADER]);
   expect([599_000, 600_000].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
   leader.onAttempt(600_000);
