@@ -64,6 +64,8 @@ interface Responding extends MemberStats {
 interface Cluster {
   readonly all: readonly MemberStats[];
   readonly responding: readonly Responding[];
+  /** The responding members, and those that only a partial partition hides. */
+  readonly running: readonly MemberStats[];
   readonly revision: number;
 }
 
@@ -72,6 +74,8 @@ interface Case {
   readonly command: string;
   /** The command must run on the member's machine. */
   readonly runOnMember?: boolean;
+  /** Replaces the action of the check. */
+  readonly action?: string | undefined;
   /** Values for other placeholders in the description, such as `{other}`. */
   readonly placeholders?: Readonly<Record<string, string>>;
 }
@@ -119,6 +123,12 @@ function once(is: boolean, command: string, rest: Omit<Case, "command"> = {}): r
   return is ? [{ command, ...rest }] : [];
 }
 
+/** A partial partition: some members are connected to this one, so it runs, but others are not. */
+function isPartlyReachable({ member }: MemberStats, responding: readonly Responding[]): boolean {
+  const links = responding.flatMap(({ peers }) => peers.filter(({ id }) => id === member.id));
+  return links.some(({ isConnected }) => isConnected) && links.some(({ isConnected }) => !isConnected);
+}
+
 /** Ordered by severity, worst first. */
 export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
   ClusterDown: {
@@ -137,10 +147,10 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       "Start the members that are down. A quorum of members must be running and able to reach each other. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss",
     autopilotAction:
       "Start the voters that are down, with their disks. A spare cannot replace a voter without a quorum. If the disks are lost, see docs/operations/backup-and-restore.md",
-    find: ({ all, responding }) => {
+    find: ({ all, responding, running }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
-      const isLost = 2 * voters.filter(({ now }) => now !== undefined).length <= voters.length;
+      const isLost = 2 * voters.filter((voter) => running.includes(voter)).length <= voters.length;
       return once(responding.length > 0 && (isLost || responding.every(({ now }) => now.isLeaderless === 1)), START);
     },
   },
@@ -213,9 +223,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{member} does not respond",
     action: "Start the member. If its data is lost, replace it. If it is no longer needed, remove it.",
     autopilotAction: "Start this replica or a new one. The autopilot swaps a silent voter for a standby.",
-    find: ({ all }) =>
+    find: ({ all, running }) =>
       all
-        .filter(({ now, member }) => now === undefined && member.name !== "")
+        .filter((one) => !running.includes(one) && one.member.name !== "")
         .map((member) => ({ member, runOnMember: true, command: START })),
   },
   DuplicateName: {
@@ -299,7 +309,15 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0.1,
     text: "the event loop of {member} lags by more than 100 ms",
     action: "Give the member a dedicated CPU core. If it is embedded in your application, use the option `thread`.",
-    find: each((now, limit) => now.eventLoopLagUs > limit * 1e6, `renice -n -10 -p ${PID}`),
+    find: ({ responding }, limit) =>
+      responding.flatMap((member) =>
+        once(member.now.eventLoopLagUs > limit * 1e6, `renice -n -10 -p ${PID}`, {
+          member,
+          runOnMember: true,
+          action:
+            member.now.isInThread === 1 ? "Give the member a dedicated CPU core, or raise its CPU limit." : undefined,
+        }),
+      ),
   },
   MemberBehind: {
     severity: "warning",
@@ -410,12 +428,13 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     action:
       "Check the network and the firewall between the two. If the third member fails, the cluster loses its quorum.",
     hasNoAlert: true,
-    find: ({ responding }) =>
+    find: ({ responding, running }) =>
       responding.flatMap((member) =>
         member.peers.flatMap(({ id, isConnected }) => {
-          const other = responding.find((one) => one.member.id === id);
+          const other = running.find((one) => one.member.id === id);
+          if (isConnected || other === undefined) return [];
           // Both members lack this connection. Report it once.
-          if (isConnected || other === undefined || member.member.id > id) return [];
+          if (other.now !== undefined && member.member.id > id) return [];
           const { hostname, port } = addressOf(other.member.peerUrls[0]);
           return [
             {
@@ -486,13 +505,14 @@ export function checkHealth(
   flags: readonly string[] = [],
 ): HealthIssue[] {
   const responding = members.filter((one): one is Responding => one.now !== undefined);
+  const running = members.filter((one) => one.now !== undefined || isPartlyReachable(one, responding));
   const revision = Math.max(0, ...responding.map(({ now }) => now.revision));
   const hosts = members.length > 0 ? members.flatMap(hostsOf) : triedHosts;
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
   const hasAutopilot = autopilotOf(members) !== undefined;
   return (Object.entries(HEALTH_CHECKS) as [HealthCheckId, HealthCheck][]).flatMap(
     ([id, { severity, limit, text, action, autopilotAction, note, find }]) =>
-      find({ all: members, responding, revision }, limit).map((found) => {
+      find({ all: members, responding, running, revision }, limit).map((found) => {
         const { member, placeholders = {} } = found;
         const isAutomatic = hasAutopilot && autopilotAction !== undefined;
         const { command, runOnMember }: Case = isAutomatic ? { command: STATUS } : found;
@@ -504,7 +524,7 @@ export function checkHealth(
           id,
           severity,
           member: name,
-          action: [isAutomatic ? autopilotAction : action, note].join(" ").trimEnd(),
+          action: [isAutomatic ? autopilotAction : (found.action ?? action), note].join(" ").trimEnd(),
           command: isLocal ? withOwnCommand(complete, responding) : complete,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),

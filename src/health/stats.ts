@@ -120,6 +120,8 @@ export interface Stats extends Sample, Trends {
   readonly noSpaceAlarm: number;
   /** The limit for open file descriptors; 0 if there is none. */
   readonly maxFds: number;
+  /** @internal 1 if the member runs in a worker thread. */
+  readonly isInThread?: number;
   /** Free space on the disk of the data directory; 0 if unknown. */
   readonly diskFreeBytes: number;
   /** The size of this disk; 0 if unknown. */

@@ -131,7 +131,10 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(facts, search);
   if (member?.isCheckingBackups === true) return CHECKING_BACKUPS;
   if (plan?.stalled.includes(id) && search.members.some((each) => each.id === id && !each.isLearner))
-    return shortageReason(facts) ?? "this voter does not keep up with the log: its disk may hang";
+    return (
+      shortageReason(facts) ??
+      "this voter does not keep up with the log: its disk may hang or be slow, or the network is slow or drops large packets (MTU)"
+    );
   return undefined;
 }
 

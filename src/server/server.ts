@@ -246,6 +246,7 @@ export class Server implements Service {
       onStats: (members) => this.#stats.healthLog.report(members),
     });
     this.#stats = new StatsCollector({
+      isInThread: world.isInThread,
       ...deps,
       metrics,
       status: this.#status,

@@ -42,6 +42,7 @@ export interface MetricSources {
   readonly process: ProcessStats;
   readonly recentP99: RecentP99;
   /** Whether the member has had no leader for a few election timeouts. */
+  readonly isInThread?: boolean | undefined;
   readonly isLeaderless: () => boolean;
   readonly listeners: ListenerMetrics;
   readonly autopilot?: { status(): AutopilotStatus | undefined } | undefined;
@@ -180,6 +181,7 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   isLeaderless: statOnly(({ isLeaderless }) => Number(isLeaderless())),
   noSpaceAlarm: statOnly(({ quota }) => Number(quota.isFull)),
   maxFds: statOnly(({ process }) => process.maxFds),
+  isInThread: statOnly(({ isInThread }) => Number(isInThread === true)),
   diskFreeBytes: statOnly(({ process }) => process.diskFreeBytes),
   diskBytes: statOnly(({ process }) => process.diskBytes),
   startedAt: statOnly(({ process }) => process.startedAt),

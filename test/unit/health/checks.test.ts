@@ -362,6 +362,28 @@ test("a member with fast writes is not reported as lagging because it responded 
   expect(checkHealth([{ ...first, now: fast }, { ...second, now: moments }, member(3, { now: fast })])).toEqual([]);
 });
 
+test.each([0, 1])("`thread` is advised only to a member without it (isInThread: %i)", (isInThread) => {
+  const [issue] = checkHealth(with3({ eventLoopLagUs: 120_000, isInThread }));
+  expect(issue!.action.includes("`thread`")).toBe(isInThread === 0);
+});
+
+/** Member `i` of five, which has no connection to the members `apart`. */
+function ofFive(i: number, apart: readonly number[]): MemberStats {
+  const others = [1, 2, 3, 4, 5].filter((id) => id !== i);
+  return member(i, {
+    peers: others.map((id) => ({ id: memberId(BigInt(id)), isConnected: !apart.includes(id), index: 0 })),
+  });
+}
+
+test("in a partial partition, only a member that nobody reaches is down", () => {
+  const view = [ofFive(1, [5]), member(2, silent), ofFive(3, [2, 4, 5]), member(4, silent), member(5, silent)];
+  expect(checkHealth(view).map(({ text }) => text)).toEqual([
+    "n5 does not respond",
+    "n3 has no connection to n2",
+    "n3 has no connection to n4",
+  ]);
+});
+
 test("event loop lag is not blamed on the disk", () => {
   const found = checkHealth(with3({ eventLoopLagUs: 120_000, medianFsyncP99Us: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["EventLoopLag"]);

@@ -35,6 +35,11 @@ test("detects each fault, and the leader logs when it starts and when it is reso
   ]);
   const apart = found.find(({ id }) => id === "PeerUnreachable")!;
   expect([one, other]).toContain(apart.member);
+  for (const [from, to] of link) {
+    const seen = await world.settle(cluster.healthIssues(from));
+    const links = seen.filter(({ id }) => id === "PeerUnreachable" || id === "MemberDown");
+    expect(links.map(({ text }) => text)).toEqual([`${from} has no connection to ${to}`]);
+  }
   for (const { text } of found) expect(lines.filter((line) => line === text)).toHaveLength(1);
 
   for (const [from, to] of link) world.network.heal(from, to);

@@ -13,6 +13,7 @@ test.each<
   ["a healthy voter", {}, "voter", READY, "its member"],
   ["a voter after handover()", called("handover"), "voter", READY, "the voters"],
   ["a voter after close()", called("close"), "voter", "closing", "the voters"],
+  ["a voter behind an MTU black hole", planned({ stalled: [A] }), "voter", "drops large packets", "the voters"],
   ["a voter with a hanging disk", planned({ stalled: [A] }), "voter", "does not keep up with the log", "the voters"],
   ["a voter without a quorum", ALONE, "voter", "no quorum", "its member"],
   ["a voter of a cluster that forms", planned({ isForming: true }), "voter", "is adding its voters", "nobody"],
