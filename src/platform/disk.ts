@@ -3,8 +3,19 @@
  * test/unit/conformance/disk.ts tests both the Node.js and the in-memory implementation.
  *
  * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may have reached the disk. Do not write to
- * that database again: LevelDB may acknowledge later writes, and lose them when it opens.
+ * that database again: LevelDB may acknowledge later writes, and lose them when it opens. The one exception is
+ * `isDescriptorShortage`.
  */
+import { StoreError } from "../base/errors.ts";
+
+/**
+ * Whether a call has failed only because no file descriptor was free. A write to a database has then written nothing,
+ * and may be sent again. A creation, a rename or a removal may have happened in part.
+ */
+export function isDescriptorShortage(error: unknown): boolean {
+  return StoreError.is(error, "DISK_FAILED") && error.details.isDescriptorShortage === true;
+}
+
 export type DatabaseOp =
   | { readonly kind: "put"; readonly key: Uint8Array; readonly value: Uint8Array }
   | { readonly kind: "del"; readonly key: Uint8Array };
@@ -20,6 +31,10 @@ export interface RangeOptions {
 export interface DatabaseIterator {
   /** Resolves with up to `count` copied pairs in key order: fewer if they are large, none at the end. */
   next(count: number): Promise<readonly (readonly [Uint8Array, Uint8Array])[]>;
+  /**
+   * In a descriptor shortage, LevelDB skips the tables that it cannot open, so pairs may be missing or stale. Then the
+   * last `next` rejects, and so does each call of this. Draw no conclusion from the pairs before one of them resolves.
+   */
   close(): Promise<void>;
 }
 

@@ -164,6 +164,8 @@ export class MemoryDisk implements Disk {
   volumeBytes: number | undefined;
   /** While this is set, it replaces the option `syncMs`. */
   syncMs: Latency | undefined;
+  /** @internal If it returns true, this mutating call fails for lack of file descriptors, and has no effect. */
+  lacksDescriptor: ((what: string, path: string) => boolean) | undefined;
 
   readonly #clock: Clock;
   readonly #random: Random;
@@ -588,6 +590,7 @@ export class MemoryDisk implements Disk {
         }
         this.#spaceLeft -= bytes;
         try {
+          if (this.lacksDescriptor?.(what, path)) throw shortageError(path);
           steps.check?.();
         } catch (error) {
           this.#effects.delete(effect);
@@ -632,6 +635,13 @@ function missingError(path: string): StoreError {
   return new StoreError("DISK_FAILED", {
     message: `quorate: ${path} is missing`,
     details: { path, reason: "missing" },
+  });
+}
+
+function shortageError(path: string): StoreError {
+  return new StoreError("DISK_FAILED", {
+    message: `quorate: no file descriptor is free for ${path}`,
+    details: { path, reason: "failed", isDescriptorShortage: true },
   });
 }
 

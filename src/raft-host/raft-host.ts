@@ -18,6 +18,7 @@ import {
 } from "../base/ids.ts";
 import { Slab } from "../base/slab.ts";
 import type { Clock } from "../platform/clock.ts";
+import { isDescriptorShortage } from "../platform/disk.ts";
 import { limitsOf } from "../platform/limits.ts";
 import type { OperationId } from "../protocol/channel.ts";
 import { SYSTEM_USER } from "../protocol/identity.ts";
@@ -512,6 +513,7 @@ export class RaftHost {
     const stopped = new StoreError("STOPPED");
     this.#parts.proposals.failAll("STOPPED", stopped);
     this.#parts.reads.failAll(stopped);
+    this.#parts.dir.retry.stop();
     await this.#parts.flusher
       .flush()
       .catch((error) => this.#world.log.warn({ error: String(error) }, "last flush failed"));
@@ -544,7 +546,14 @@ export class RaftHost {
   /** A failed write or a violated invariant stops the member, never the embedding process. */
   fail(reason: unknown): void {
     if (this.isStopped) return;
+    // `close` has ended a wait for descriptors. That is no failure: the WAL has all that was acknowledged.
+    const isClean = this.#phase === "closing" && isDescriptorShortage(reason);
     this.#phase = "ended";
+    if (isClean) {
+      this.#halt();
+      void this.#parts.close(() => undefined).then(() => this.#resolveStopped(undefined));
+      return;
+    }
     const cause = withRecoveryHint(reason, this.#options.name, this.machine.members(), this.#world);
     const error = toStoreError(cause);
     this.#world.log.error(
@@ -563,6 +572,7 @@ export class RaftHost {
   }
 
   #halt(): void {
+    this.#parts.dir.retry.stop();
     this.#parts.driver.stop();
     for (const observer of this.#observers) observer.stop?.();
     this.#parts.stopBackgroundWork();

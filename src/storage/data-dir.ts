@@ -12,6 +12,7 @@ import type { Entry } from "../raft/entry.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import { checkpointPath } from "./checkpoint-file.ts";
 import { asCorruption, stateCorrupt, walCorrupt } from "./corruption.ts";
+import { DescriptorRetry } from "./descriptor-retry.ts";
 import { createState, StateBackend, type StateRecord, statePath } from "./state-backend.ts";
 import { VALUES, ValueLog } from "./value-log.ts";
 import { neededFrom, type Rebase, type Recovered, recoverWal, Wal } from "./wal.ts";
@@ -47,6 +48,8 @@ export interface DataDir {
   readonly recovered: Recovered;
   /** `state` has a checkpoint, and LevelDB's tables of its revisions are not verified yet. */
   readonly hasCheckpoint: boolean;
+  /** Stop it before you await a flush or an append of a member that closes. */
+  readonly retry: DescriptorRetry;
   /** Closes the WAL and `state`, and releases the lock. Idempotent. */
   close(): Promise<void>;
 }
@@ -76,7 +79,7 @@ export interface OpenOptions {
   readonly lock?: DiskLock | undefined;
   readonly checksum: Checksum;
   readonly log?: Logger;
-  /** Measures the fsync latency for `wal.onFsync`. */
+  /** Measures the fsync latency for `wal.onFsync`, and times the retries in a descriptor shortage. */
   readonly clock?: Clock;
   /** The size at which a WAL segment is full. Default `SEGMENT_BYTES`. */
   readonly segmentBytes?: number | undefined;
@@ -167,7 +170,8 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
   const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES, valueCacheBytes } = options;
-  const walOptions: SegmentsOptions = { disk, path: WAL, segmentBytes, log };
+  const retry = new DescriptorRetry(clock, log);
+  const walOptions: SegmentsOptions = { disk, path: WAL, segmentBytes, log, retry };
   const lock = options.lock ?? (await disk.lock());
   let opened: { close(): Promise<void> }[] = [];
   // Release the lock last: until then no other process may open the directory.
@@ -179,12 +183,20 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
     const databases = segments.map(({ database }) => database);
     opened.push(...databases);
     const { state: walState, recovered, records } = await recoverWal(databases, mark, checksum);
-    const values = await ValueLog.open({ disk, checksum, segmentBytes, log }, segments, records);
+    const values = await ValueLog.open({ disk, checksum, segmentBytes, log, retry }, segments, records);
     opened.push(values);
     const { stateNumber } = walState;
     const hasCheckpoint =
       options.usesCheckpoint === true && (await disk.exists(checkpointPath(statePath(stateNumber))));
-    const state = await StateBackend.open({ disk, stateNumber, checksum, values, hasCheckpoint, valueCacheBytes });
+    const state = await StateBackend.open({
+      disk,
+      stateNumber,
+      checksum,
+      values,
+      hasCheckpoint,
+      valueCacheBytes,
+      retry,
+    });
     opened.push(state);
     // A crash has interrupted `rebaseDataDir`.
     if (state.appliedIndex === recovered.rebasedFrom) await state.skipTo(recovered.base);
@@ -204,7 +216,9 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
       state,
       recovered,
       hasCheckpoint,
+      retry,
       close() {
+        retry.stop();
         closed ??= close();
         return closed;
       },

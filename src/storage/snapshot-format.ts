@@ -8,7 +8,7 @@ import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { DatabaseSnapshot } from "../platform/disk.ts";
+import type { DatabaseIterator, DatabaseSnapshot } from "../platform/disk.ts";
 import { isInValueLog, Unpacker } from "./blocks.ts";
 import { asCorruption, otherFormat, stateCorrupt } from "./corruption.ts";
 import { KeyspaceChecksum } from "./keyspace-checksum.ts";
@@ -85,7 +85,7 @@ type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, hasPointer?: b
  * then allocate all later records in the old generation.
  */
 async function* recordsOf(
-  snapshot: DatabaseSnapshot,
+  iterator: DatabaseIterator,
   path: string,
   checksum: Checksum,
   acceptsBlocks: boolean,
@@ -131,7 +131,7 @@ async function* recordsOf(
     }
   }
 
-  for await (const pairs of readAhead(snapshot.iterate({}), 256)) yield recordsIn(pairs);
+  for await (const pairs of readAhead(iterator, 256)) yield recordsIn(pairs);
 }
 
 /** `inlineValue` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt. */
@@ -149,8 +149,9 @@ export async function* streamOf(
   let offset = 0;
   let crc = 0;
   const head = new Uint8Array(RECORD_HEADER_BYTES);
+  const iterator = snapshot.iterate({});
   try {
-    for await (const records of recordsOf(snapshot, path, checksum, acceptsBlocks)) {
+    for await (const records of recordsOf(iterator, path, checksum, acceptsBlocks)) {
       for (const [key, found, hasPointer] of records) {
         const stored = hasPointer === true ? inlineValue(found) : found;
         if (stored === undefined) throw corruptRecord(path, key);
@@ -192,6 +193,8 @@ export async function* streamOf(
     viewOf(sum).setUint32(0, crc);
     yield encodeChunk(KIND.end, session, offset, sum, checksum);
   } catch (error) {
+    // Records that were skipped in a descriptor shortage look like corruption. Then this throws the real cause.
+    await iterator.close();
     throw asCorruption(error, stateCorrupt, path);
   }
 }

@@ -29,9 +29,11 @@ import type { Database, DatabaseSnapshot, Disk } from "../platform/disk.ts";
 import { LARGEST_LIMITS } from "../platform/limits.ts";
 import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
+import { DescriptorRetry } from "./descriptor-retry.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { firstPair, readAhead } from "./read-ahead.ts";
 import { flushMemtable } from "./reclaim.ts";
+import { RecordingWriter } from "./recording-writer.ts";
 import { MANY_RECORDS } from "./replacement-list.ts";
 import { nameOfRevision, type RecordName, revisionKey, revisionName } from "./revision-list.ts";
 import { streamOf } from "./snapshot-format.ts";
@@ -95,6 +97,8 @@ export interface OpenStateOptions {
   readonly hasCheckpoint?: boolean;
   /** Default: that of a large machine. */
   readonly valueCacheBytes?: number | undefined;
+  /** Default: a descriptor shortage is not retried. */
+  readonly retry?: DescriptorRetry;
 }
 
 /** A flush in flight. It has taken over the buffer and its counts. */
@@ -118,6 +122,7 @@ export class StateBackend {
   readonly #database: Database;
   readonly #checksum: Checksum;
   readonly #reader: StateReader;
+  #retry: DescriptorRetry;
   /** Never older than the database, except for records that the buffer or the flush in flight has, or that were dropped. */
   readonly #cache: ValueCache;
   /**
@@ -173,7 +178,7 @@ export class StateBackend {
   #isReplaced = false;
 
   private constructor(
-    { disk, stateNumber, checksum, values, inventory, valueCacheBytes }: OpenStateOptions,
+    { disk, stateNumber, checksum, values, inventory, valueCacheBytes, retry }: OpenStateOptions,
     database: Database,
     meta: StateMeta,
   ) {
@@ -181,6 +186,7 @@ export class StateBackend {
     this.#disk = disk;
     this.#database = database;
     this.#checksum = checksum;
+    this.#retry = retry ?? new DescriptorRetry();
     this.path = statePath(stateNumber);
     this.#reader = new StateReader(database, this.path, checksum, values);
     this.#cache = new ValueCache(valueCacheBytes ?? LARGEST_LIMITS.valueCacheBytes);
@@ -290,6 +296,7 @@ export class StateBackend {
   replaces(old: StateBackend): void {
     if (old.#flushing !== undefined && old.#failure === undefined) fail("B45", "a state was replaced during its flush");
     old.#isReplaced = true;
+    this.#retry = old.#retry;
     this.#reader.values = old.#values;
     this.#values?.resetLiveCounts();
   }
@@ -365,8 +372,7 @@ export class StateBackend {
         if (!isPacked) ahead.set(nameOfRevision(at), stored);
       }
     } finally {
-      await iterator.close();
-      await pin?.drop();
+      await iterator.close().finally(() => pin?.drop());
     }
     this.#prefetched = ahead;
     return ahead.size;
@@ -738,7 +744,7 @@ export class StateBackend {
   async #flush({ writes, pin }: Flushing, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
     const { revisions, named, replaced, overflow } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
-    const writer = this.#database.writer();
+    const writer = new RecordingWriter(this.#database);
     const flush = new Flush(this.#reader, this.#inventory, meta.tally, writer);
     try {
       await flush.build(writes, this.#slab);
@@ -747,7 +753,10 @@ export class StateBackend {
       await writer.abandon();
       throw error;
     }
-    await writer.write({ sync: true });
+    await this.#retry.run(
+      () => writer.write({ sync: true }),
+      () => this.#writeAgain(writer),
+    );
     this.#meta = meta;
     flush.commit();
     this.droppedBytes += flush.freedBytes;
@@ -769,6 +778,16 @@ export class StateBackend {
     this.#cache.addFlushed(cached, revisions);
     await pin.drop();
     await this.sweep();
+  }
+
+  /**
+   * A failed batch keeps its memory until a major GC. So a small write that changes nothing goes first, until LevelDB
+   * has its next log file.
+   */
+  async #writeAgain(writer: RecordingWriter): Promise<void> {
+    const value = encodeMeta(this.#meta, this.#checksum);
+    await this.#database.batch([{ kind: "put", key: META_KEY, value }], { sync: true });
+    await writer.writeAgain({ sync: true });
   }
 }
 

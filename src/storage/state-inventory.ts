@@ -124,8 +124,9 @@ export class StateScan {
       } else if (pace === undefined) visitRevision(main, sub, record);
       else live.push(shortLivedTuple(main, sub, record));
     };
+    const iterator = snapshot.iterate({ ...range, isScan: true });
     try {
-      for await (const pairs of readAhead(snapshot.iterate({ ...range, isScan: true }), SCAN_RECORDS)) {
+      for await (const pairs of readAhead(iterator, SCAN_RECORDS)) {
         for (const [key, stored] of pairs) {
           const value = openRecord(key, stored, checksum);
           if (value === undefined || key.length === 0) throw corruptRecord(path, key);
@@ -151,6 +152,8 @@ export class StateScan {
         }
       }
     } catch (error) {
+      // Records that were skipped in a descriptor shortage look like corruption. Then this throws the real cause.
+      await iterator.close();
       throw asCorruption(error, stateCorrupt, path);
     }
     inventory.blocks.change(unpacker.blocks);

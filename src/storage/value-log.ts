@@ -23,6 +23,7 @@ import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database, DatabaseLog, DatabaseWriter, Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
+import { DescriptorRetry } from "./descriptor-retry.ts";
 import { recordKey } from "./wal-record.ts";
 import { type FoundSegment, removeSegment, type SegmentObserver } from "./wal-segments.ts";
 
@@ -117,10 +118,13 @@ export interface ValueLogOptions {
   readonly segmentBytes: number;
   /** Gets a warning when a segment cannot be removed. */
   readonly log?: Logger | undefined;
+  /** Default: a descriptor shortage is not retried. */
+  readonly retry?: DescriptorRetry;
 }
 
 export class ValueLog implements SegmentObserver {
   readonly #options: ValueLogOptions;
+  readonly #retry: DescriptorRetry;
   readonly #segments: Map<number, ValueSegment>;
   /** For each buffer in memory: where the WAL has the entries in it, ascending by `from`. */
   readonly #entryLocations = new WeakMap<ArrayBufferLike, EntryLocation[]>();
@@ -143,6 +147,7 @@ export class ValueLog implements SegmentObserver {
     recovered: ReadonlyMap<number, Uint8Array>,
   ) {
     this.#options = options;
+    this.#retry = options.retry ?? new DescriptorRetry();
     this.#recovered = recovered;
     this.#segments = new Map(found.map((segment) => [segment.name, segment]));
     this.#next = Math.max(0, ...found.map(({ name }) => name % WAL_SEGMENT_FLAG)) + 1;
@@ -291,12 +296,17 @@ export class ValueLog implements SegmentObserver {
     if (full === undefined || this.#isFull) {
       const name = this.#next++;
       const options = { create: true, writeBufferBytes: BUFFER_SEGMENTS * segmentBytes };
-      const database = await disk.openDatabase(pathOf(name), options);
+      const create = (): Promise<Database> => disk.openDatabase(pathOf(name), options);
+      // A failed attempt may have left an empty segment.
+      const database = await this.#retry.run(create, () => removeSegment(disk, pathOf(name)).then(create));
       const segment: ValueSegment = { ...emptySegment(name), source: readerOf(database) };
       this.#segments.set(name, segment);
       this.#current = { segment, database, records: 0 };
       if (full !== undefined) {
-        full.segment.source = await disk.openLog(pathOf(full.segment.name));
+        // If the wait fails, `close` must still find the database.
+        full.segment.database = full.database;
+        full.segment.source = await this.#retry.run(() => disk.openLog(pathOf(full.segment.name)));
+        full.segment.database = undefined;
         await full.database.close();
       }
     }
@@ -424,7 +434,7 @@ export class ValueLog implements SegmentObserver {
     // As long as a deleted file is open, it keeps its space.
     this.#readFrom(undefined);
     await database?.close();
-    await removeSegment(this.#options.disk, pathOf(name));
+    await this.#retry.run(() => removeSegment(this.#options.disk, pathOf(name)));
   }
 
   #endChunk(): void {

@@ -6,6 +6,7 @@
 import { StoreError } from "../base/errors.ts";
 import type { Database, Disk } from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
+import { DescriptorRetry } from "./descriptor-retry.ts";
 import { firstPair } from "./read-ahead.ts";
 import { readRecordKey } from "./wal-record.ts";
 
@@ -84,6 +85,8 @@ export interface SegmentsOptions {
   readonly values?: SegmentObserver | undefined;
   /** Gets a warning when a segment cannot be created or removed. */
   readonly log?: Logger | undefined;
+  /** Default: a descriptor shortage is not retried. */
+  readonly retry?: DescriptorRetry;
 }
 
 export class Segments {
@@ -119,7 +122,8 @@ export class Segments {
   async append(number: number, key: Uint8Array, value: Uint8Array): Promise<number> {
     if (this.#current.bytes >= OVERSIZE_FACTOR * this.#options.segmentBytes) {
       await this.#opening;
-      if (this.#hasFailed) this.#next ??= await makeSegment(this.#options, this.#current.name + 1);
+      const { retry = new DescriptorRetry() } = this.#options;
+      if (this.#hasFailed) this.#next ??= await retry.run(() => makeSegment(this.#options, this.#current.name + 1));
     }
     if (this.#next !== undefined) {
       this.#finish(this.#current, number - 1);

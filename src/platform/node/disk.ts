@@ -44,10 +44,11 @@ import type {
 import { LARGEST_LIMITS } from "../limits.ts";
 import { type Logger, silent } from "../log.ts";
 import { type DirectoryLock, LOCK, lockDirectory } from "./directory-lock.ts";
+import { DescriptorReserve, freeDescriptors, isOutOfDescriptors } from "./fd-limit.ts";
 import { syncDirectory, syncFile } from "./files.ts";
 import { LevelDbLog } from "./leveldb-log.ts";
 import { TableScan } from "./leveldb-scan.ts";
-import { IteratorSnapshot, type SeekableIterator, withBriefSnapshot } from "./leveldb-snapshot.ts";
+import { IteratorSnapshot, type LevelIterator, type SeekableIterator, withBriefSnapshot } from "./leveldb-snapshot.ts";
 import { findTableCorruption, readTables, type VerifyOptions } from "./leveldb-tables.ts";
 import { isInContainer, requireMounted } from "./mounts.ts";
 import { pinLevelAddon } from "./pin-addon.ts";
@@ -111,6 +112,12 @@ const PUT = { ...VIEW, sync: false } as const;
 const PUT_SYNCED = { ...VIEW, sync: true } as const;
 /** Bytes that an iterator reads at a time. */
 const READ_AHEAD_BYTES = 64 << 10;
+/** The last key of a state. A seek beyond it would go back to the start, and skip all deleted records there. */
+const LAST_KEY = Uint8Array.of(0x7f);
+/** How many records to read at a time from there on. */
+const END_RECORDS = 1_000;
+/** A compaction opens a new log file, an old table, a new table and the directory. */
+const COMPACTION_FDS = 4;
 
 /** ext2 to ext4, xfs and btrfs. */
 const TRUSTED_FILE_SYSTEMS: ReadonlySet<number> = new Set([0xef53, 0x58465342, 0x9123683e]);
@@ -133,6 +140,7 @@ const ACCESS_ADVICE = isWindows
  */
 function diskError(error: unknown, what: string, path: string): StoreError {
   if (StoreError.is(error)) return error;
+  if (isOutOfDescriptors(error)) return shortageError(error, what, path, true);
   let text = "";
   let isCorrupt = false;
   for (let cause: unknown = error; isError(cause); cause = cause.cause) {
@@ -173,6 +181,26 @@ function diskError(error: unknown, what: string, path: string): StoreError {
     message: `quorate: ${what} ${path} failed: ${text.trim()}${advice}`,
     details: { path, reason: isCorrupt ? "corrupt" : "failed" },
   });
+}
+
+function shortageError(cause: unknown, what: string, path: string, isRetryable: boolean): StoreError {
+  return new StoreError("DISK_FAILED", {
+    cause,
+    outcome: "unknown",
+    message: `quorate: ${what} ${path} failed: too many open files. Raise the limit of file descriptors (ulimit -n, LimitNOFILE, fs.file-max), or look for a leak`,
+    details: { path, reason: "failed", isDescriptorShortage: isRetryable },
+  });
+}
+
+/**
+ * A write may be sent again only if LevelDB could not create its next log file. If the file exists, an append may have
+ * failed. And an error about any other file comes from a compaction: LevelDB keeps it for good.
+ */
+async function writeError(error: unknown, path: string): Promise<StoreError> {
+  if (!isOutOfDescriptors(error)) return diskError(error, "writing to", path);
+  const log = /^IO error: (.*\.log): [^:]*$/s.exec(messageOf(error))?.[1];
+  const isUnwritten = log !== undefined && !(await exists(log).catch(() => true));
+  return shortageError(error, "writing to", path, isUnwritten);
 }
 
 /** Rethrows the errors of `run` as `diskError`s. */
@@ -271,12 +299,20 @@ const exists = (path: string): Promise<boolean> =>
     },
   );
 
-class NodeIterator implements SeekableIterator {
+class NodeIterator implements LevelIterator {
   readonly #inner: StoreIterator;
   readonly #path: string;
+  readonly #lastKey: Uint8Array;
+  /** Resolves after the last read, and never rejects. */
+  #reading: Promise<void> = Promise.resolve();
+  /** The last read has not reached the end, which is the only place where the binding reports an error. */
+  #isMidway = false;
+  #shortage: StoreError | undefined;
+  #closed: Promise<void> | undefined;
 
   constructor(store: LevelStore, path: string, { gte, lt, reverse }: RangeOptions) {
     this.#path = path;
+    this.#lastKey = reverse === true ? EMPTY : LAST_KEY;
     const options = {
       ...VIEW,
       ...(gte === undefined ? {} : { gte }),
@@ -294,7 +330,8 @@ class NodeIterator implements SeekableIterator {
 
   async next(count: number): Promise<readonly (readonly [Uint8Array, Uint8Array])[]> {
     try {
-      const pairs = await this.#inner.nextv(count);
+      if (this.#closed !== undefined) throw new Error("the iterator is closed");
+      const pairs = await this.#read(count);
       return pairs.map(([key, value]) => shortLivedTuple(plain(key), plain(value)));
     } catch (error) {
       throw diskError(error, "reading", this.#path);
@@ -302,11 +339,33 @@ class NodeIterator implements SeekableIterator {
   }
 
   seek(gte: Uint8Array): void {
-    this.#inner.seek(gte);
+    if (this.#closed === undefined) this.#inner.seek(gte);
   }
 
-  async close(): Promise<void> {
-    await this.#inner.close();
+  async requireNoSkips(): Promise<void> {
+    await this.#reading;
+    if (this.#isMidway) this.#inner.seek(this.#lastKey);
+    while (this.#isMidway) await this.#read(END_RECORDS).catch(() => {});
+    if (this.#shortage !== undefined) throw this.#shortage;
+  }
+
+  close(): Promise<void> {
+    this.#closed ??= this.requireNoSkips().finally(() => this.#inner.close());
+    return this.#closed;
+  }
+
+  #read(count: number): ReturnType<StoreIterator["nextv"]> {
+    const read = this.#inner.nextv(count);
+    this.#reading = read.then(
+      (pairs) => {
+        this.#isMidway = pairs.length > 0;
+      },
+      (error) => {
+        this.#isMidway = false;
+        if (isOutOfDescriptors(error)) this.#shortage = diskError(error, "reading", this.#path);
+      },
+    );
+    return read;
   }
 }
 
@@ -348,7 +407,8 @@ class ScanIterator implements DatabaseIterator {
 
   async close(): Promise<void> {
     await this.#reading;
-    await Promise.all([this.#fallback.close(), (await this.#scan)?.close()]);
+    const scan = await this.#scan;
+    await Promise.all([this.#fallback.close(), scan?.close()]);
   }
 }
 
@@ -385,7 +445,7 @@ class NodeWriter implements DatabaseWriter {
     try {
       await this.#batch.write({ sync } as object);
     } catch (error) {
-      throw diskError(error, "writing to", this.#path);
+      throw await writeError(error, this.#path);
     }
   }
 
@@ -408,14 +468,22 @@ class NodeDatabase implements Database {
   readonly #path: string;
   readonly #directory: string;
   readonly #requireInPlace: () => void;
+  readonly #reserve: DescriptorReserve;
   /** LevelDB turns its log into a table when it opens. So the tables have all records, until the first write. */
   #isWritten = false;
 
-  constructor(store: LevelStore, path: string, directory: string, requireInPlace: () => void) {
+  constructor(
+    store: LevelStore,
+    path: string,
+    directory: string,
+    requireInPlace: () => void,
+    reserve: DescriptorReserve,
+  ) {
     this.#store = store;
     this.#path = path;
     this.#directory = directory;
     this.#requireInPlace = requireInPlace;
+    this.#reserve = reserve;
   }
 
   async batch(ops: readonly DatabaseOp[], { sync }: { readonly sync: boolean }): Promise<void> {
@@ -435,7 +503,7 @@ class NodeDatabase implements Database {
         { sync } as object,
       );
     } catch (error) {
-      throw diskError(error, "writing to", this.#path);
+      throw await writeError(error, this.#path);
     }
   }
 
@@ -451,7 +519,7 @@ class NodeDatabase implements Database {
 
   getSync(key: Uint8Array): Uint8Array | undefined {
     try {
-      const value = this.#store.getSync(key);
+      const value = this.#reserve.lend(() => this.#store.getSync(key));
       return value === undefined ? undefined : plain(value);
     } catch (error) {
       throw diskError(error, "reading", this.#path);
@@ -490,7 +558,11 @@ class NodeDatabase implements Database {
   compact(gte: Uint8Array, lt: Uint8Array): Promise<void> {
     return withDiskErrors("compacting", this.#path, () => {
       this.#requireInPlace();
-      return afterLongCalls(() => this.#store.compactRange(gte, lt));
+      return afterLongCalls(() => {
+        // After a compaction that cannot open a file, LevelDB would reject all writes.
+        if (freeDescriptors(0) < COMPACTION_FDS) throw shortageError(undefined, "compacting", this.#path, true);
+        return this.#store.compactRange(gte, lt);
+      });
     });
   }
 
@@ -586,6 +658,10 @@ export class NodeDisk implements Disk {
   readonly #log: Logger;
   readonly #writeBufferBytes: number | undefined;
   #isRootChecked = false;
+  /** Open while the disk is locked. */
+  readonly #reserve = new DescriptorReserve();
+  /** New directories whose parents are not fsynced yet. If that fails, the next attempt must not skip it. */
+  readonly #unsynced = new Set<string>();
 
   /** Touches nothing on disk. The first write creates the directory. */
   /** `writeBufferBytes` is for the databases that choose no size of their own. */
@@ -611,9 +687,11 @@ export class NodeDisk implements Disk {
       });
       this.#root = lock.directory;
       this.#lock = lock;
+      this.#reserve.open();
       return {
         close: async () => {
           this.#lock = undefined;
+          this.#reserve.close();
           // Some file systems do not support ownership.
           if (lock.isInPlace()) await restoreOwnership(lock.directory).catch(() => {});
           await lock.close();
@@ -648,7 +726,7 @@ export class NodeDisk implements Disk {
         throw error;
       }
       await this.#warnAboutRoot();
-      return new NodeDatabase(store, path, directory, this.#requireInPlace);
+      return new NodeDatabase(store, path, directory, this.#requireInPlace, this.#reserve);
     });
   }
 
@@ -672,9 +750,9 @@ export class NodeDisk implements Disk {
       }
       return {
         bytes: records.bytes,
-        getSync(key, from, length) {
+        getSync: (key, from, length) => {
           try {
-            return records.getSync(key, from, length);
+            return this.#reserve.lend(() => records.getSync(key, from, length));
           } catch (error) {
             throw diskError(error, "reading", path);
           }
@@ -842,7 +920,7 @@ export class NodeDisk implements Disk {
   }
 
   async #makeDirectories(full: string): Promise<void> {
-    if (await exists(full)) return;
+    if ((await exists(full)) && !this.#unsynced.has(full)) return;
     // The data directory was moved since this call began. Do not create a new one at the old path.
     if (full === this.#root) this.#requireInPlace();
     const parent = dirname(full);
@@ -850,7 +928,9 @@ export class NodeDisk implements Disk {
     await mkdir(full, PRIVATE_DIR_MODE).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== "EEXIST") throw error;
     });
+    this.#unsynced.add(full);
     await syncDirectory(parent);
+    this.#unsynced.delete(full);
   }
 }
 

@@ -2,6 +2,7 @@
 import { closeSync, openSync, readdirSync, readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { devNull } from "node:os";
+import { isError } from "../../base/errors.ts";
 import type { Logger } from "../log.ts";
 
 /** Most systems allow at least a thousand. */
@@ -75,4 +76,57 @@ export function warnOnLowFdLimit(log: Logger, reserved: number): void {
     { limit: maxFds, clients },
     `this process is limited to ${maxFds} file descriptors: that is enough for about ${clients} clients, and further ones are rejected (raise it with "ulimit -n")`,
   );
+}
+
+/** Whether the process or the system had no free descriptor. LevelDB passes on only the text of the C library. */
+export function isOutOfDescriptors(error: unknown): boolean {
+  if (!isError(error)) return false;
+  const { code } = error as NodeJS.ErrnoException;
+  if (code === "EMFILE" || code === "ENFILE") return true;
+  const text = /: (Too many open files( in system)?|No file descriptors available)$/;
+  return text.test(error.message) || isOutOfDescriptors(error.cause);
+}
+
+/** A read needs one. But another thread may take a descriptor as soon as it is released. */
+const RESERVED_FDS = 4;
+
+/** Descriptors for synchronous reads. The state machine reads in the middle of an entry, where it cannot wait. */
+export class DescriptorReserve {
+  readonly #held: number[] = [];
+  /** How many were released, and not taken back yet. */
+  #missing = 0;
+
+  /** Holds none if the application may not open the null device (`node --permission`). */
+  open(): void {
+    this.#missing = RESERVED_FDS;
+    this.#refill();
+    this.#missing = 0;
+  }
+
+  close(): void {
+    this.#missing = 0;
+    for (const descriptor of this.#held.splice(0)) closeSync(descriptor);
+  }
+
+  /** If `read` finds no free descriptor, releases one, and calls it again. */
+  lend<T>(read: () => T): T {
+    try {
+      return read();
+    } catch (error) {
+      if (this.#held.length === 0 || !isOutOfDescriptors(error)) throw error;
+      closeSync(this.#held.pop()!);
+      this.#missing += 1;
+      return this.lend(read);
+    } finally {
+      this.#refill();
+    }
+  }
+
+  #refill(): void {
+    for (; this.#missing > 0; this.#missing--) {
+      const descriptor = ifReadable(() => openSync(devNull, "r"));
+      if (descriptor === undefined) return;
+      this.#held.push(descriptor);
+    }
+  }
 }

@@ -11,6 +11,11 @@ export interface SeekableIterator extends DatabaseIterator {
   seek(gte: Uint8Array): void;
 }
 
+export interface LevelIterator extends SeekableIterator {
+  /** Rejects if a read has skipped a table for lack of descriptors. It moves the iterator to the end. */
+  requireNoSkips(): Promise<void>;
+}
+
 /**
  * Lets `create` pass a snapshot to new iterators, and releases it before it returns. The binding would otherwise give
  * each iterator a snapshot of its own, until the iterator is closed. Do not keep the snapshot: its memory is freed.
@@ -38,11 +43,11 @@ export class IteratorSnapshot {
   readonly #first: SeekableIterator;
   #isFirstTaken = false;
   /** All other readers take turns with this one. */
-  readonly #shared: SeekableIterator;
+  readonly #shared: LevelIterator;
   /** Resolves after the last read of `#shared`, and never rejects. */
   #reads: Promise<unknown> = Promise.resolve();
 
-  constructor(open: () => SeekableIterator) {
+  constructor(open: () => LevelIterator) {
     this.#first = open();
     this.#shared = open();
   }
@@ -55,8 +60,8 @@ export class IteratorSnapshot {
 
   /** Reads that have begun complete. Later ones reject. */
   async close(): Promise<void> {
-    await this.#reads;
-    await Promise.all([this.#first.close(), this.#shared.close()]);
+    // Each reader gets the error from its own `close`.
+    await this.#inTurn(() => Promise.allSettled([this.#first.close(), this.#shared.close()]));
   }
 
   #takeTurns(position: Uint8Array): SeekableIterator {
@@ -71,15 +76,17 @@ export class IteratorSnapshot {
       return pairs;
     };
     return {
-      next: (count) => {
-        const pairs = this.#reads.then(() => read(count));
-        this.#reads = pairs.catch(() => {}); // the caller gets the error
-        return pairs;
-      },
+      next: (count) => this.#inTurn(() => read(count)),
       seek: (gte) => {
         [position, hasReadPosition] = [gte, false];
       },
-      close: async () => {},
+      close: () => this.#inTurn(() => this.#shared.requireNoSkips()),
     };
+  }
+
+  #inTurn<T>(read: () => Promise<T>): Promise<T> {
+    const result = this.#reads.then(read);
+    this.#reads = result.catch(() => {}); // the caller gets the error
+    return result;
   }
 }

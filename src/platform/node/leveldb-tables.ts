@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { compareBytes } from "../../base/bytes.ts";
 import { crc32c } from "../../base/crc32c.ts";
 import type { KeyRange } from "../disk.ts";
+import { isOutOfDescriptors } from "./fd-limit.ts";
 
 const LOG_BLOCK_BYTES = 32_768;
 const LOG_HEADER_BYTES = 7;
@@ -76,7 +77,9 @@ async function readManifest(directory: string): Promise<Buffer | undefined> {
   try {
     const current = /^(MANIFEST-\d+)\n$/.exec(await readFile(join(directory, "CURRENT"), "latin1"));
     return current === null ? undefined : await readFile(join(directory, current[1]!));
-  } catch {
+  } catch (error) {
+    // Otherwise the tables would count as verified.
+    if (isOutOfDescriptors(error)) throw error;
     return undefined;
   }
 }

@@ -1,0 +1,112 @@
+/** A descriptor shortage on the simulated disk. test/integration/file-descriptors.test.ts has the real one. */
+import { expect, test } from "vitest";
+import { silent } from "../../../src/platform/log.ts";
+import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
+import { openDataDir } from "../../../src/storage/data-dir.ts";
+import { FastClock } from "../../support/clock.ts";
+import { seededRandom } from "../../support/random.ts";
+import { started, THREE } from "../../support/replica-scenario.ts";
+import { at, checksum } from "../../support/storage.ts";
+import { create, expectRecords, restart, run, SMALL } from "../../support/storage-member.ts";
+
+/** As if each flush needed LevelDB's next log file. The WAL's files are open already. */
+const opensFile = (what: string, path: string): boolean =>
+  what === "batch" ? path.startsWith("state-") : what !== "write" && what !== "sync";
+
+/** Has flushed 20 of its 40 entries. The shortage begins now. */
+async function member(shortageMs: number) {
+  const clock = new FastClock();
+  const disk = new MemoryDisk({ clock, random: seededRandom(1) });
+  await create(disk);
+  const warnings: string[] = [];
+  const log = { ...silent, warn: (_: object, text: string) => warnings.push(text) };
+  const dir = await openDataDir(disk, { checksum, clock, log, segmentBytes: SMALL });
+  await dir.state.scan(() => {});
+  await run(dir, 1, 20);
+  await dir.state.flush(at(20, 1));
+  await run(dir, 21, 40);
+  disk.lacksDescriptor = (what, path) => clock.now() < shortageMs && opensFile(what, path);
+  const expectAfterCrash = async (entries: number): Promise<void> => {
+    disk.lacksDescriptor = undefined;
+    disk.crash({ keepUnsynced: "none" });
+    const { last, records } = await restart(disk);
+    expect(last).toBe(entries);
+    expectRecords(records, last);
+  };
+  return { clock, disk, dir, warnings, expectAfterCrash };
+}
+
+const outcomeOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => "done",
+    ({ code }) => code,
+  );
+
+test("a flush sends the same batch again, and warns once", async () => {
+  const { dir, warnings, expectAfterCrash } = await member(59_000);
+  expect(await outcomeOf(dir.state.flush(at(40, 1)))).toBe("done");
+  expect(warnings.filter((text) => text.includes("descriptor"))).toHaveLength(1);
+  expect(
+    await dir.state
+      .scrub(
+        () => {},
+        () => undefined,
+      )
+      .catch(String),
+  ).toBe(dir.state.totals);
+  dir.wal.compact(at(40, 1));
+  await run(dir, 41, 41);
+  await expectAfterCrash(41);
+});
+
+test("a flush fails after a minute", async () => {
+  const { dir, expectAfterCrash } = await member(61_000);
+  expect(await outcomeOf(dir.state.flush(at(40, 1)))).toBe("DISK_FAILED");
+  await expectAfterCrash(40);
+});
+
+test("any other error ends the retries", async () => {
+  const { clock, disk, dir, expectAfterCrash } = await member(5_000);
+  clock.after(1_000, () => disk.failNextWrite("DISK_FAILED", "state-1"));
+  expect(await outcomeOf(dir.state.flush(at(40, 1)))).toBe("DISK_FAILED");
+  await expectAfterCrash(40);
+});
+
+test("the WAL waits for its next segment, and stops growing meanwhile", async () => {
+  const { clock, dir, expectAfterCrash } = await member(5_000);
+  let during = Infinity;
+  clock.after(4_000, () => (during = dir.wal.durableIndex));
+  expect(await outcomeOf(run(dir, 41, 100))).toBe("done");
+  expect(during).toBeLessThan(70);
+  await expectAfterCrash(100);
+});
+
+/** Each of three replicas waits in the flush of this value. */
+async function waitingReplicas(value: string) {
+  const rig = await started(1, THREE);
+  for (const host of THREE) rig.world.host(host).disk.lacksDescriptor = opensFile;
+  await rig.put("a", value);
+  await rig.world.runFor(5_000);
+  expect(rig.warnings.filter((line) => line.includes("retries for a minute"))).toHaveLength(3);
+  return rig;
+}
+
+test.each([10, 5_000])("replicas outlive a shortage with a value of %i bytes", async (bytes) => {
+  const rig = await waitingReplicas("x".repeat(bytes));
+  for (const host of THREE) rig.world.host(host).disk.lacksDescriptor = undefined;
+  await rig.world.runFor(61_000);
+  expect(rig.replicas.failures).toEqual([]);
+  for (const host of THREE) expect(await rig.get(host)).toHaveLength(bytes);
+});
+
+test("a close ends the wait, and is no failure", async () => {
+  const rig = await waitingReplicas("2");
+  let closed = 0;
+  for (const host of THREE) void rig.replicas.close(host).then(() => closed++);
+  expect(await rig.world.until(() => closed === 3, 20_000)).toBe(true);
+  expect(rig.warnings.filter((line) => line.includes("the member is stopping"))).toEqual([]);
+  for (const host of THREE) rig.world.host(host).disk.lacksDescriptor = undefined;
+  await rig.start(THREE);
+  await rig.ready(10_000);
+  expect(await rig.get("a")).toBe("2");
+});
