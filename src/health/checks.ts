@@ -249,10 +249,13 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "{cluster} tolerates no failure: it stops if one more voter fails",
     action: "The autopilot needs three running replicas, each with its own name. Start those that are missing.",
-    find: ({ all }, limit) => {
+    find: ({ all, responding, running }, limit) => {
       const status = autopilotOf(all);
+      const voters = running.filter(({ member }) => !member.isLearner);
+      const isPartitioned = voters.length >= 3 && voters.some((voter) => isPartlyReachable(voter, responding));
+      const action = isPartitioned ? "Some voters run, but cannot reach each other. Check the network." : undefined;
       // With `voters: 1`, the application has chosen this.
-      return once(status !== undefined && status.voters > 1 && status.failureTolerance <= limit, STATUS);
+      return once(status !== undefined && status.voters > 1 && status.failureTolerance <= limit, STATUS, { action });
     },
   },
   NoZoneFailureTolerance: {

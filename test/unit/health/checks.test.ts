@@ -384,6 +384,15 @@ test("in a partial partition, only a member that nobody reaches is down", () => 
   ]);
 });
 
+test.each([
+  [[], "Check the network"],
+  [[3], "Start those that are missing"],
+])("without failure tolerance, the advice depends on who reaches the silent voter (%j)", (apart, advice) => {
+  const leader = { ...ofFive(1, [3]), autopilot: { ...AUTOPILOT, failureTolerance: 0 } };
+  const issues = checkHealth([leader, ofFive(2, apart), member(3, silent)]);
+  expect(issues.find(({ id }) => id === "NoFailureTolerance")!.action).toContain(advice);
+});
+
 test("event loop lag is not blamed on the disk", () => {
   const found = checkHealth(with3({ eventLoopLagUs: 120_000, medianFsyncP99Us: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["EventLoopLag"]);
