@@ -7,6 +7,7 @@ import { type Disk, withoutLock } from "../platform/disk.ts";
 import { CLUSTER_MARKER, DIVERGED_MARKER } from "../raft-host/bootstrap/initial-state.ts";
 import { TERM_HISTORY } from "../server/backup/term-history-file.ts";
 import { isDataName } from "../storage/data-dir.ts";
+import { DescriptorRetry } from "../storage/descriptor-retry.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
 
 /** The data of the last member that was removed. */
@@ -105,12 +106,20 @@ export async function finishFounding(disk: Disk): Promise<void> {
  * Moves the data of a removed member aside. Only the data of the previous removed member is deleted. `dataOf` is the cluster
  * that the data belongs to, if that is known. It may be an earlier generation than `cluster`.
  */
-export async function retireData(disk: Disk, cluster: ClusterIdentity, dataOf?: ClusterIdentity): Promise<void> {
-  // An empty directory without the marker could bootstrap a second cluster.
-  await writeCluster(disk, cluster);
-  await disk.makeDirectory(REMOVING);
-  if (dataOf !== undefined) await writeCluster(withoutLock(disk, REMOVING), dataOf);
-  await finishRetiring(disk);
+export async function retireData(
+  disk: Disk,
+  cluster: ClusterIdentity,
+  dataOf?: ClusterIdentity,
+  retry: DescriptorRetry = new DescriptorRetry(),
+): Promise<void> {
+  await retry.run(async () => {
+    // An empty directory without the marker could bootstrap a second cluster.
+    await writeCluster(disk, cluster);
+    await disk.makeDirectory(REMOVING);
+    if (dataOf !== undefined) await writeCluster(withoutLock(disk, REMOVING), dataOf);
+  });
+  // A retry must not begin again: it would replace the data that is aside already.
+  await retry.run(() => finishRetiring(disk));
 }
 
 /** Instead of `retireData`, for a learner that has got neither a snapshot nor an entry. */

@@ -354,6 +354,7 @@ export class Lifecycle implements Stage {
   #update(): void {
     if (this.#state === undefined || this.#state.kind === "stopped") return;
     this.#tickEvery(TICK_MS);
+    if (this.#exit?.kind === "close") this.#host.retry.stop();
     try {
       let facts = this.#look();
       for (let count = 0; isResting(facts.state); count++) {
@@ -418,7 +419,7 @@ export class Lifecycle implements Stage {
   async #work(state: Working): Promise<State> {
     switch (state.kind) {
       case "adopting":
-        await writeCluster(this.#world.disk, state.cluster);
+        await this.#host.retry.run(() => writeCluster(this.#world.disk, state.cluster));
         return { kind: "spare", id: state.id, cluster: state.cluster };
       case "claiming":
         return this.#claim(state);

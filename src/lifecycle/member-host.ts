@@ -18,6 +18,8 @@ import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
 import type { StateMachine } from "../state-machine/state-machine.ts";
+import { probeDataDir } from "../storage/data-dir.ts";
+import { DescriptorRetry } from "../storage/descriptor-retry.ts";
 import type { Network } from "../transport/network.ts";
 import { discardLearner, finishFounding, forgetMember, removeClaim, retireData, writeCluster } from "./directory.ts";
 import { type Config, isForming, ownReport, type RunningMember, type Self } from "./facts.ts";
@@ -65,6 +67,8 @@ type Hosted = { readonly kind: "absent" } | { readonly kind: "loaded"; readonly 
 
 export class MemberHost {
   readonly fullDisk: FullDisk;
+  /** The autopilot may add or remove this replica during a descriptor shortage. */
+  readonly retry: DescriptorRetry;
   readonly #options: MemberHostOptions;
   readonly #world: OwnedWorld;
   readonly #serverOptions: ServerOptions;
@@ -83,6 +87,7 @@ export class MemberHost {
       disk: withoutLock(world.disk),
     };
     this.fullDisk = new FullDisk(this.#world, options.wake);
+    this.retry = new DescriptorRetry(world.clock, world.log);
     // The directory exists, so this option bootstraps nothing. Only a listed name is tied to its directory.
     const bootstrap = { kind: "alone", hasJoined: config.policy.listed !== undefined } as const;
     this.#serverOptions = { ...options.server, advertisePeerUrl: config.peerUrl, bootstrap };
@@ -128,9 +133,14 @@ export class MemberHost {
         await createMember(world, alone, config.candidate);
         break;
       }
-      case "join":
-        await createMember(world, joinState({ id, clusterId: cluster!.peerId, members: source.members }));
+      case "join": {
+        const initial = joinState({ id, clusterId: cluster!.peerId, members: source.members });
+        const create = (): Promise<void> => createMember(world, initial);
+        await this.retry.run(create, async () => {
+          if ((await probeDataDir(disk)) === "empty") await create();
+        });
         break;
+      }
       case "copy":
         await this.#discard();
         await finishFounding(disk);
@@ -304,10 +314,10 @@ export class MemberHost {
     await this.#discard();
     if (server?.raftHost.lastEntry.index === 0) {
       log.info({ id: formatId(id) }, `${why}: it had no data yet`);
-      return discardLearner(disk, cluster);
+      return this.retry.run(() => discardLearner(disk, cluster));
     }
     log.info({ id: formatId(id) }, `${why}: moving its data aside`);
-    await retireData(disk, cluster, identityOf(machine, peerClusterId));
+    await retireData(disk, cluster, identityOf(machine, peerClusterId), this.retry);
   }
 
   /** Closes the member for the state "stopping". Returns the member's own error, or else `BACKUP_INCOMPLETE`. */

@@ -36,6 +36,12 @@ test("with a thread, a read may have fewer bytes, and arrives whole", async () =
   expect(kvs.map(({ value }, i) => Buffer.compare(value, filled(10 + i)))).toEqual(Array(15).fill(0));
 });
 
+test.each([true, false])("the stats tell the health checks about the thread (%s)", async (thread) => {
+  await using node = await Node.open({ thread });
+  const { members } = await node.client().stats();
+  expect(members[0]!.now!.isInThread).toBe(Number(thread));
+});
+
 test("a blocked application gets as many results at once as its memory limit allows", async () => {
   const limit = vi.spyOn(process, "constrainedMemory").mockReturnValue(512 << 20);
   onTestFinished(() => limit.mockRestore());

@@ -86,6 +86,16 @@ const pinned = (id: string, what: string, edit: Edit, name: string): Mutant => (
   probe: { kind: "rule", file: "test/unit/server/pinned-space.test.ts", name },
 });
 
+const SIMULATED_SHORTAGE = "test/unit/storage/descriptor-retry.test.ts";
+const REAL_SHORTAGE = "test/integration/file-descriptors.test.ts";
+/** Breaks a rule for a descriptor shortage. */
+const descriptors = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
+  id: `fd-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file, name },
+});
+
 /** Breaks a rule of the quotas, or of the early compaction. */
 const quota = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `quota-${id}`,
@@ -2104,6 +2114,90 @@ export const MUTANTS: readonly Mutant[] = [
     },
     "if a table is gone",
   ),
+  descriptors(
+    "any-error",
+    "any failed write is retried",
+    { in: "DescriptorRetry.run", find: " || !isDescriptorShortage(error)", replace: "" },
+    SIMULATED_SHORTAGE,
+    "any other error",
+  ),
+  descriptors(
+    "for-ever",
+    "the retries never end",
+    { in: "DescriptorRetry.run", find: "clock.now() >= deadline", replace: "false" },
+    SIMULATED_SHORTAGE,
+    "after a minute",
+  ),
+  descriptors(
+    "no-deletes",
+    "a batch is sent again without its deletes",
+    { in: "RecordingWriter.writeAgain", find: "writer.del(key)", replace: "void key" },
+    SIMULATED_SHORTAGE,
+    "same batch again",
+  ),
+  descriptors(
+    "close-waits",
+    "a close waits for descriptors",
+    { in: "RaftHost.close", find: "this.#parts.dir.retry.stop();", replace: "" },
+    SIMULATED_SHORTAGE,
+    "a close ends the wait",
+  ),
+  descriptors(
+    "replica-waits",
+    "a replica without a member waits for descriptors to close",
+    { in: "Lifecycle.#update", find: "this.#host.retry.stop()", replace: "void 0" },
+    SIMULATED_SHORTAGE,
+    "can close",
+  ),
+  descriptors(
+    "any-file",
+    "a write is retried although LevelDB keeps its error",
+    { in: "writeError", find: "path, isUnwritten", replace: "path, true" },
+    REAL_SHORTAGE,
+    "background compaction",
+  ),
+  descriptors(
+    "skips",
+    "a read that has skipped a table succeeds",
+    { in: "NodeIterator.requireNoSkips", find: "throw this.#shortage", replace: "return" },
+    REAL_SHORTAGE,
+    "skipped table",
+  ),
+  descriptors(
+    "stream",
+    "a stream reports a skipped table as corruption",
+    { in: "streamOf", find: "await iterator.close();", replace: "" },
+    REAL_SHORTAGE,
+    "skipped table",
+  ),
+  descriptors(
+    "scan",
+    "a scan reports a skipped table as corruption",
+    { in: "StateScan.run", find: "await iterator.close();", replace: "" },
+    REAL_SHORTAGE,
+    "skipped table",
+  ),
+  descriptors(
+    "unverified",
+    "tables that cannot be listed count as verified",
+    { in: "readManifest", find: "isOutOfDescriptors(error)", replace: "false" },
+    REAL_SHORTAGE,
+    "skipped table",
+  ),
+  descriptors(
+    "no-reserve",
+    "a synchronous read gets no descriptor",
+    { in: "NodeDisk.lock", find: "this.#reserve.open();", replace: "" },
+    REAL_SHORTAGE,
+    "stay readable",
+  ),
+  descriptors(
+    "compacts",
+    "a manual compaction begins without descriptors",
+    { in: "NodeDatabase.compact", find: "freeDescriptors(0) < COMPACTION_FDS", replace: "false" },
+    REAL_SHORTAGE,
+    "no manual compaction",
+  ),
   {
     id: "leveldb-snapshot-is-held",
     what: "LevelDB compacts under the snapshot of a reader",
@@ -2131,7 +2225,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "leveldb-readers-overlap",
     what: "the readers of a snapshot do not take turns",
-    edits: [{ in: "IteratorSnapshot.#takeTurns", find: "this.#reads.then(() => read(count))", replace: "read(count)" }],
+    edits: [{ in: "IteratorSnapshot.#takeTurns", find: "this.#inTurn(() => read(count))", replace: "read(count)" }],
     probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "share the pin of a flush" },
   },
   {
@@ -2806,7 +2900,11 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "forgets-cluster",
     "a spare forgets its cluster at a restart",
-    { in: "Lifecycle.#work", find: "await writeCluster(this.#world.disk, state.cluster)", replace: "await undefined" },
+    {
+      in: "Lifecycle.#work",
+      find: "await this.#host.retry.run(() => writeCluster(this.#world.disk, state.cluster))",
+      replace: "await undefined",
+    },
     "whose id it has saved",
   ),
   pilot(

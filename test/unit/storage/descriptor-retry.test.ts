@@ -5,7 +5,7 @@ import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { openDataDir } from "../../../src/storage/data-dir.ts";
 import { FastClock } from "../../support/clock.ts";
 import { seededRandom } from "../../support/random.ts";
-import { started, THREE } from "../../support/replica-scenario.ts";
+import { FOUR, followersOf, started, THREE, withSettings } from "../../support/replica-scenario.ts";
 import { at, checksum } from "../../support/storage.ts";
 import { create, expectRecords, restart, run, SMALL } from "../../support/storage-member.ts";
 
@@ -109,4 +109,34 @@ test("a close ends the wait, and is no failure", async () => {
   await rig.start(THREE);
   await rig.ready(10_000);
   expect(await rig.get("a")).toBe("2");
+});
+
+/** A voter is removed, and a spare replaces it. One of the two waits for descriptors. */
+async function waitingInSwap(role: string) {
+  const rig = await started(1, FOUR, withSettings({ standbys: 0 }));
+  const { world, replicas } = rig;
+  // A cluster rejects a removal while its connections are new.
+  await world.runFor(6_000);
+  const voter = followersOf(rig)[0]!;
+  const host = role === "voter" ? voter : FOUR.find((name) => !replicas.voters.includes(name))!;
+  world.host(host).disk.lacksDescriptor = (what) => what.startsWith("create");
+  await world.settle(replicas.get(replicas.leader!).client.members.remove(rig.stateOf(voter).id));
+  await rig.until(() => rig.warnings.some((line) => line.startsWith(`${host}: no file descriptor`)), 20_000);
+  return { rig, host };
+}
+
+test.each(["voter", "spare"])("a %s changes its role after the shortage", async (role) => {
+  const { rig, host } = await waitingInSwap(role);
+  await rig.world.runFor(3_000);
+  rig.world.host(host).disk.lacksDescriptor = undefined;
+  await rig.until(() => rig.replicas.areReady && rig.replicas.voters.length === 3, 20_000);
+  expect(rig.replicas.failures).toEqual([]);
+  expect(await rig.get(host)).toBe("1");
+});
+
+test("a replica that waits to change its role can close", async () => {
+  const { rig, host } = await waitingInSwap("voter");
+  let isClosed = false;
+  void rig.replicas.close(host).then(() => (isClosed = true));
+  expect(await rig.world.until(() => isClosed, 1_000)).toBe(true);
 });
