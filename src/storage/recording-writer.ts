@@ -6,8 +6,7 @@ import { ByteReader, ByteWriter } from "../base/binary.ts";
 import { EMPTY } from "../base/bytes.ts";
 import type { Database, DatabaseWriter } from "../platform/disk.ts";
 
-/** The pages double up to this size, so a small flush allocates little. */
-const PAGE_BYTES_MAX = 64 << 10;
+const PAGE_BYTES = 128 << 10;
 /** Whether it is a put, and two lengths. */
 const OP_HEADER_BYTES = 9;
 
@@ -23,8 +22,11 @@ export class RecordingWriter implements DatabaseWriter {
   readonly #database: Database;
   readonly #first: DatabaseWriter;
   readonly #pages: Page[] = [];
+  readonly #spare: Uint8Array[];
 
-  constructor(database: Database) {
+  /** Overwrites the pages of `previous`. New ones for each flush would cause more major GCs. */
+  constructor(database: Database, previous: RecordingWriter | undefined) {
+    this.#spare = previous === undefined ? [] : previous.#pages.map(({ bytes }) => bytes);
     this.#database = database;
     this.#first = database.writer();
   }
@@ -70,8 +72,7 @@ export class RecordingWriter implements DatabaseWriter {
     const size = OP_HEADER_BYTES + key.length + value.length;
     let page = this.#pages.at(-1);
     if (page === undefined || page.freeBytes < size) {
-      const doubled = Math.min(PAGE_BYTES_MAX, 2 * (page?.bytes.length ?? size));
-      const bytes = new Uint8Array(Math.max(size, doubled));
+      const bytes = size > PAGE_BYTES ? new Uint8Array(size) : (this.#spare.pop() ?? new Uint8Array(PAGE_BYTES));
       page = { bytes, writer: new ByteWriter(bytes), freeBytes: bytes.length, ops: 0 };
       this.#pages.push(page);
     }

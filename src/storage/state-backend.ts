@@ -154,6 +154,8 @@ export class StateBackend {
   #flushing: Flushing | undefined;
   /** Resolves when the last flush has ended, and never rejects. The database stays open until then. */
   #flushed: Promise<void> = Promise.resolve();
+  /** The next flush reuses its memory. An idle member does not keep it. */
+  #lastWriter: WeakRef<RecordingWriter> | undefined;
   /** Why a flush has failed. Once it is set, no flush begins. */
   #failure: unknown;
 
@@ -744,7 +746,8 @@ export class StateBackend {
   async #flush({ writes, pin }: Flushing, at: { readonly index: LogIndex; readonly term: Term }): Promise<void> {
     const { revisions, named, replaced, overflow } = writes;
     const meta: StateMeta = { ...at, tally: this.#meta.tally.clone() };
-    const writer = new RecordingWriter(this.#database);
+    const writer = new RecordingWriter(this.#database, this.#lastWriter?.deref());
+    this.#lastWriter = new WeakRef(writer);
     const flush = new Flush(this.#reader, this.#inventory, meta.tally, writer);
     try {
       await flush.build(writes, this.#slab);
