@@ -11,6 +11,7 @@ import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import { pagesOf } from "../transport/pagination.ts";
 import type { Priority } from "./admission.ts";
+import { resolveFences } from "./fence.ts";
 import {
   CALL_OPTIONS,
   CHILDREN_OPTIONS,
@@ -281,7 +282,7 @@ export abstract class Keys {
    */
   txn(options: RequestOptions = {}): Txn {
     check(CALL_OPTIONS, options);
-    return new Txn((request) => this.request(request, options));
+    return new Txn((request) => this.request(resolveFences(this.host.prefix, request), options));
   }
 
   /**

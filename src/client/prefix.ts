@@ -31,10 +31,15 @@ function addingPrefix(prefix: Uint8Array): Rekey {
   };
 }
 
+/** Returns `undefined` for a key outside the namespace. */
+export function strippedKey(prefix: Uint8Array, key: Uint8Array): Uint8Array | undefined {
+  return key.length > prefix.length && startsWith(key, prefix) ? key.slice(prefix.length) : undefined;
+}
+
 function strippingPrefix(prefix: Uint8Array): Rekey {
   return {
     // The keys of a lease may be outside the namespace. Results omit these keys.
-    key: (key) => (key.length > prefix.length && startsWith(key, prefix) ? key.slice(prefix.length) : undefined),
+    key: (key) => strippedKey(prefix, key),
     prefix: (within) => within,
     rangeEnd: (end) => end,
   };

@@ -3,6 +3,7 @@ import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 import { check, object, positive, type Schema, textOrBytes } from "../base/validate.ts";
+import { fenceIn } from "../client/fence.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -170,7 +171,7 @@ export class Election extends Printable {
   isLeader(): Compare {
     const { fencingToken } = this;
     if (fencingToken === undefined) throw new StoreError("ELECTION_NOT_LEADER");
-    return createdAt(this.key, fencingToken);
+    return fenceIn(this.session.client.host.prefix, createdAt(this.key, fencingToken));
   }
 
   /** Reads the current leader. Throws `ELECTION_NO_LEADER` if there is none. */

@@ -3,6 +3,7 @@ import { unshared } from "../base/bytes.ts";
 import { forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
+import { fenceIn } from "../client/fence.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
@@ -142,10 +143,12 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
 
   /**
    * Returns a condition for `txn().if()`. It is false once another process may have taken over, so it fences off late
-   * writes. For an array of names, returns one condition for each name.
+   * writes. For an array of names, returns one condition for each name. In a namespace that does not contain the lock's
+   * key, `commit()` throws `INVALID_REQUEST`.
    */
   readonly isOwner = (): Condition => {
-    const conditions = this.#holder.queueKeys.map(({ key }) => createdAt(key, this.token));
+    const { prefix } = this.session.client.host;
+    const conditions = this.#holder.queueKeys.map(({ key }) => fenceIn(prefix, createdAt(key, this.token)));
     return (this.#hasNameArray ? conditions : conditions[0]) as Condition;
   };
 

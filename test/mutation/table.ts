@@ -2431,6 +2431,20 @@ export const MUTANTS: readonly Mutant[] = [
     "writes below its name",
   ),
   concurrency(
+    "fence-namespace",
+    "a fence is always false in another namespace",
+    { in: "resolveFence", find: "equalBytes(lockPrefix, prefix)", replace: "true" },
+    "namespace-fence",
+    "is rejected in any other",
+  ),
+  concurrency(
+    "fence-nested",
+    "the fence of a nested transaction is always false in another namespace",
+    { in: "resolveFences", find: 'op.kind === "txn"', replace: "false" },
+    "namespace-fence",
+    "works in each namespace",
+  ),
+  concurrency(
     "lead-silent-rerun",
     "a leader's function runs again after an error, without a warning",
     { in: "runAsLeader", find: "!isAbortBy(leadership.signal, error)", replace: "false" },
