@@ -194,7 +194,14 @@ export class EphemeralKey implements AsyncDisposable {
     if (this.#closed.signal.aborted) return;
     using context = new ClientCallContext(this.#client, {}, this.#closed.signal);
     try {
-      while (!(await this.#tryRegister(context, before))) await this.#waitUntilGone(context);
+      if (await this.#tryRegister(context, before)) {
+        // Not earlier: a session also ends if the client closes, or if another process takes the key over.
+        const message = `${this.#text} or its session was lost. The key is registered again`;
+        this.#client.host.warn(message, "registered again", this.#text);
+        return;
+      }
+      do await this.#waitUntilGone(context);
+      while (!(await this.#tryRegister(context, before)));
     } catch (error) {
       if (this.#closed.signal.aborted) return;
       this.#lost.abort(error);
@@ -283,7 +290,7 @@ export class EphemeralKey implements AsyncDisposable {
  * The first registration takes the key over, even from a running process.
  *
  * `putEphemeral` opens its own session for the key. The session is lost if the process is paused or partitioned from the
- * cluster for longer than `ttl`. `putEphemeral` then opens a new session and puts the key again. It does the same if
+ * cluster for longer than `ttl`. `putEphemeral` then opens a new session, puts the key again, and warns. It does the same if
  * another client deletes the key. If another process has registered the key, it logs a warning, waits until that key is
  * gone, and then registers again. For these checks, which `set` makes too, the user needs permission to read the key. It
  * does not yield to a key that a recovery has brought back on an old lease. If the store is full, it logs a warning, and

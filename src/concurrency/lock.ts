@@ -369,7 +369,7 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
  * If the leadership is lost, its `signal` aborts. Once `fn` has finished after such a loss, this process campaigns
  * again, and `fn` runs again. The same happens if `fn` throws an error that an outage can cause, such as `NO_LEADER`,
  * `SESSION_LOST`, `TOO_MANY_REQUESTS` or `DEADLINE_EXCEEDED`. That includes the timeout of a wait for a busy lock.
- * Before such a run, the client logs the error as a warning, unless it is the abort by the leadership's `signal`.
+ * It also happens if `fn` throws because a fence has shown the loss first. The client logs a warning with the cause.
  *
  * If the campaign or `fn` fails with `NO_SPACE`, this logs a warning, and campaigns again with a backoff. `timeoutMs`
  * limits each wait, for the leadership or for space.
@@ -433,27 +433,42 @@ async function runAsLeader<T>(
   const { client } = leadership.session;
   const { clock, sessions } = client.host;
   const startedAt = clock.now();
+  const warnOfRerun = (why: string): void => {
+    const isEnding = signal?.aborted === true || sessions.isClosing || client.host.closed.aborted;
+    if (!isEnding) client.host.warn(`${who} campaigns again, because ${why}`, "rerun", who);
+  };
   try {
     const result = await fn(leadership);
     // If no member responds, the leadership expires with its lease.
     const hadKey = await awaitCleanup(client.host, leadership.release(), signal);
     // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
     if ((leadership.isReleased || hadKey === undefined) && !leadership.isLost) return { kind: "finished", result };
+    warnOfRerun(lossText(leadership));
   } catch (error) {
     if (signal?.aborted === true) throw error;
     if (sessions.isClosing && !leadership.isReleased) throw interrupted(error);
     if (StoreError.is(error, "NO_SPACE")) return { kind: "noSpace", error, durationMs: clock.now() - startedAt };
     const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
     const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
-    if (!mayRunAgain) throw error;
-    if (!isAbortBy(leadership.signal, error)) {
-      client.host.warn(`${who} campaigns again, because its function has failed: ${messageOf(error)}`, "rerun", who);
-    }
+    if (!mayRunAgain && !(await releaseShowsLoss(leadership, signal))) throw error;
+    const hasFailed = !isAbortBy(leadership.signal, error);
+    warnOfRerun(hasFailed ? `its function has failed: ${messageOf(error)}` : lossText(leadership));
     // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
     using context = new ClientCallContext(client, { signal });
     await context.pause(RERUN_BACKOFF_MS);
   }
   return { kind: "interrupted" };
+}
+
+/** A fence can tell the function of a loss before the handle knows of it. The release finds out whether the key was gone. */
+async function releaseShowsLoss(leadership: LockHandle, signal: AbortSignal | undefined): Promise<boolean> {
+  if (leadership.isReleased) return false;
+  const hadKey = await awaitCleanup(leadership.session.client.host, leadership.release(), signal);
+  return hadKey === false || leadership.isLost;
+}
+
+function lossText({ signal: { reason } }: LockHandle): string {
+  return `it has lost the leadership: ${StoreError.is(reason, "SESSION_LOST") ? reason.message : "its key is gone"}`;
 }
 
 /** A cancelled call throws the reason of its signal, or an error with that `cause`. */

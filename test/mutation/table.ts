@@ -2445,6 +2445,13 @@ export const MUTANTS: readonly Mutant[] = [
     "works in each namespace",
   ),
   concurrency(
+    "lead-fenced",
+    "a leader that its fence has stopped never campaigns again",
+    { in: "releaseShowsLoss", find: "hadKey === false", replace: "false" },
+    "lock",
+    "campaigns again if a fence shows",
+  ),
+  concurrency(
     "lead-silent-rerun",
     "a leader's function runs again after an error, without a warning",
     { in: "runAsLeader", find: "!isAbortBy(leadership.signal, error)", replace: "false" },

@@ -233,7 +233,7 @@ test.each(["grant", "put"])("a full store at the %s delays a later registration,
   const { kvs } = await stage.settle(client.get("services/", { prefix: true }));
   expect([kvs.map((kv) => kv.keyText()), kept.signal.aborted]).toEqual([["services/7"], false]);
   expect((await stage.settle(client.lease.list())).leases).toHaveLength(1);
-  expect(warn.mock.calls).toEqual(
+  expect(warn.mock.calls.filter(([, kind]) => kind !== "registered again")).toEqual(
     [1, 2].map(() => [
       expect.stringContaining("waits until the store has space"),
       "no space",
@@ -321,4 +321,19 @@ test("a value that was written before another process took the key is not report
     throw new StoreError("TIMEOUT", { outcome: "unknown" });
   });
   expect(await stage.failure(first.set("draining"))).toMatchObject({ code: "SESSION_LOST", outcome: "unknown" });
+});
+
+test("warns that the key was lost in a pause, but not of a close", async () => {
+  const stage = await Stage.open(451);
+  const { client, host } = await stage.client();
+  const warn = vi.spyOn(client.host, "warn");
+  await stage.settle(putEphemeral(client, "services/7", "a:1", { ttl: 3 }));
+  host.pause();
+  await stage.world.runFor(10_000);
+  host.resume();
+  await stage.world.runFor(2_000);
+  await stage.settle(client.close());
+  expect(warn.mock.calls.map(([message]) => message)).toEqual([
+    'the ephemeral key "services/7" or its session was lost. The key is registered again',
+  ]);
 });

@@ -1,10 +1,12 @@
 import { describe, expect, test, vi } from "vitest";
+import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { op } from "../../../src/client/txn.ts";
 import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
+import { openNode } from "../../support/node.ts";
 
 describe("withLock", () => {
   test("runs one function at a time, returns each result, and leaves nothing behind", async () => {
@@ -209,7 +211,7 @@ describe("withLeadership", () => {
     expect(runs).toBe(2);
   });
 
-  test("warns of each error after which the job runs again, except for an abort by its signal", async () => {
+  test("warns of each error after which the job runs again, and of each loss", async () => {
     const stage = await Stage.open(465);
     const { client } = await stage.client();
     const warn = vi.spyOn(client.host, "warn").mockImplementation(() => {});
@@ -223,13 +225,48 @@ describe("withLeadership", () => {
       () => lose().then(() => Promise.reject(new Error("the mail server is down"))),
       ({ signal }) => lose().then(() => signal.throwIfAborted()),
       ({ signal }) => lose().then(() => client.get("a", { signal })),
+      lose,
       async () => "done",
     ];
     expect(await stage.settle(withLeadership(client, "job", (leadership) => runs.shift()!(leadership)))).toBe("done");
     expect(warn.mock.calls.map(([message]) => message)).toEqual([
       expect.stringMatching(/"job" campaigns again.*"busy" has timed out/),
       expect.stringMatching(/"job" campaigns again.*the mail server is down/),
+      ...Array(3).fill(expect.stringMatching(/"job" campaigns again.*has lost the leadership.*was deleted/)),
     ]);
+  });
+
+  test.each(["key", "lease"])("campaigns again if a fence shows the loss of its %s before the signal", async (lost) => {
+    const stage = await Stage.open(466);
+    const { client } = await stage.client();
+    const seen: unknown[] = [];
+    const leading = withLeadership(client, "job", async ({ isOwner, session, signal }) => {
+      if (seen.length > 0) return "ran again";
+      await (lost === "key" ? client.delete("job/", { prefix: true }) : client.lease.revoke(session.lease));
+      const { succeeded } = await client.txn().if(isOwner()).commit();
+      seen.push({ succeeded, aborted: signal.aborted });
+      throw new Error("the lock was lost");
+    });
+    expect(await stage.settle(leading.catch(String))).toBe("ran again");
+    expect(seen).toEqual([{ succeeded: false, aborted: false }]);
+  });
+
+  test("many lost leaderships get ten warnings, and one for the rest", async () => {
+    const warnings: string[] = [];
+    const log = { debug() {}, info() {}, error() {}, warn: (_: object, text: string) => void warnings.push(text) };
+    const client = (await openNode({ log })).client();
+    const allLead = deferred<void>();
+    const deleted = allLead.promise.then(() => client.delete("jobs/", { prefix: true }));
+    let runs = 0;
+    const job = async (): Promise<void> => {
+      if (++runs === 63) allLead.resolve();
+      await deleted;
+    };
+    await Promise.all(Array.from({ length: 63 }, (_, i) => withLeadership(client, `jobs/${i}`, job, { ttl: 600 })));
+    await client.close();
+    const losses = warnings.filter((text) => text.includes("has lost the leadership"));
+    expect(losses).toHaveLength(11);
+    expect(losses.at(-1)).toContain("and 52 more");
   });
 
   test("a finished job is not rerun because the release gets no response", async () => {
