@@ -4,7 +4,7 @@
  */
 import { decodeUtf8, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
-import { malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
+import { malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { check, flag, func, object, type Schema } from "../base/validate.ts";
 import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
@@ -87,6 +87,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    */
   readonly #states = new Map<string, readonly ConfigUpdate<T>[]>();
   #end: { readonly error: unknown } | undefined;
+  #seenRevision = revision(0);
 
   private constructor(
     client: ClientView,
@@ -116,7 +117,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   ): Promise<ConfigWatcher<T, Prefix>> {
     check(clientSchema, client, "client");
     check(OPTIONS, options);
-    const { parse = (kv) => kv.json(), prefix = false, ...call }: ConfigWatcherOptions = options;
+    const { parse = parseJson, prefix = false, ...call }: ConfigWatcherOptions = options;
     const bytes = unshared(bytesOf(key, "key"));
     if (bytes.length === 0 && !prefix) throw new StoreError("EMPTY_KEY");
     const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator, parse));
@@ -148,6 +149,15 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
       if (first?.kind === "value" && first.revision > (newest ?? 0)) newest = first.revision;
     }
     return newest;
+  }
+
+  /**
+   * The watcher has seen all changes of its keys up to this revision, also deletes and invalid values. It never falls. To
+   * read your own write, wait until this reaches the write's `revision`. Do not wait for a write that has changed none of
+   * the watched keys, such as the delete of a missing key.
+   */
+  get seenRevision(): Revision {
+    return this.#seenRevision;
   }
 
   /**
@@ -189,7 +199,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
             if (type === "put") updates.push(await this.#updateOf(kv));
             else updates.push({ kind: "absent", key: this.#nameOf(kv), revision: kv.modRevision });
           }
-          this.#publish(updates);
+          this.#publish(updates, revision);
           next = revision + 1;
         }
       } catch (error) {
@@ -235,7 +245,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
       if (this.#states.get(key)?.at(-1)?.kind !== "absent")
         updates.push({ kind: "absent", key, revision: header.revision });
     }
-    this.#publish(updates);
+    this.#publish(updates, header.revision);
     return header.revision + 1;
   }
 
@@ -268,9 +278,10 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     return decodeUtf8(this.#only === undefined ? key.subarray(this.key.length) : key);
   }
 
-  #publish(updates: readonly ConfigUpdate<T>[]): void {
+  #publish(updates: readonly ConfigUpdate<T>[], seenRevision: Revision): void {
     if (this.#stop.signal.aborted) return;
     this.#end = undefined;
+    if (seenRevision > this.#seenRevision) this.#seenRevision = seenRevision;
     for (const update of updates) {
       const { key, kind } = update;
       if (kind === "value") this.#values.set(key, update.value);
@@ -283,10 +294,14 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   }
 
   /** Leaves out the issues: parsers and schemas quote the value, which may be a secret. */
-  #warnOfInvalid({ key, revision }: ConfigUpdate<T>): void {
+  #warnOfInvalid({ key, revision, error }: ConfigUpdate<T> & { kind: "invalid" }): void {
     const name = JSON.stringify(this.#only ?? decodeUtf8(this.key) + key);
+    const [problem, advice] =
+      error.cause instanceof NotJsonError
+        ? ["not JSON", "For another format, pass the option `parse`"]
+        : ["invalid", "updates() reports why"];
     this.#client.host.warn(
-      `the value of ${name} at revision ${revision} is invalid, so the ConfigWatcher ignores it. updates() reports why`,
+      `the value of ${name} at revision ${revision} is ${problem}, so the ConfigWatcher ignores it. ${advice}`,
       "invalid value",
       name,
     );
@@ -299,6 +314,17 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     warnOfFailure(this.#client, "watcher stopped", `the ConfigWatcher of "${name}" gets no more updates`, error, name);
     for (const reader of [...this.#readers]) reader.end(error);
     this.#readers.clear();
+  }
+}
+
+/** An error of the default parser. The application's parser or validator may throw a `SyntaxError` too. */
+class NotJsonError extends SyntaxError {}
+
+function parseJson(kv: StoredKeyValue): unknown {
+  try {
+    return kv.json();
+  } catch (error) {
+    throw new NotJsonError(messageOf(error));
   }
 }
 

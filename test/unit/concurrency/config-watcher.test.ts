@@ -28,13 +28,35 @@ describe("a ConfigWatcher", () => {
     await client.put("config/limits", "secret");
     await client.put("config/limits", '{"max":1}');
     await vi.waitUntil(() => config.revision === 5, { timeout: 30_000 });
-    expect(warn.mock.calls.map(([message]) => message)).toEqual(
-      [3, 4].map(
-        (revision) =>
-          `the value of "config/limits" at revision ${revision} is invalid, so the ConfigWatcher ignores it. updates() reports why`,
-      ),
-    );
+    expect(warn.mock.calls.map(([message]) => message)).toEqual([
+      'the value of "config/limits" at revision 3 is invalid, so the ConfigWatcher ignores it. updates() reports why',
+      'the value of "config/limits" at revision 4 is not JSON, so the ConfigWatcher ignores it. For another format, pass the option `parse`',
+    ]);
   });
+
+  test.each([false, true])("seenRevision reaches each write, also a delete (prefix: %s)", async (prefix) => {
+    const { client } = await member();
+    await client.put("config/max", "1");
+    const deleted = await client.delete("config/max");
+    await using config = await ConfigWatcher.open(client, prefix ? "config/" : "config/max", v.number(), { prefix });
+    expect(config.seenRevision).toBe(deleted.revision);
+    const updates = config.updates();
+    if (!prefix) await updates.next();
+    for (const write of [op.put("config/max", "2"), op.put("config/max", "invalid"), op.delete("config/max")]) {
+      const { revision } = await client.txn().then(write).commit();
+      await updates.next();
+      expect(config.seenRevision).toBe(revision);
+    }
+  });
+
+  test("seenRevision is not ahead of a value that is still being validated", async () => {
+    const { client } = await member();
+    const config: ConfigWatcher<number> = await ConfigWatcher.open(client, "max", (): number => config.seenRevision);
+    const { revision } = await client.put("max", "1");
+    await vi.waitUntil(() => config.seenRevision >= revision, { timeout: 30_000 });
+    expect(config.current).toBe(revision - 1);
+  });
+
   test("starts with the current value, follows changes, and keeps the last valid one", async () => {
     const { client } = await member();
     await client.put("limits", '{"max":1}');
