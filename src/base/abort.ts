@@ -90,3 +90,22 @@ export function unlessAborted<T>(promise: Promise<T>, signal: Abortable, reason:
     promise.then(unsubscribe, unsubscribe);
   });
 }
+
+/**
+ * Runs `call` with a signal that aborts when `a` or `b` does. Not `AbortSignal.any`: in Node.js 20, a long-lived signal
+ * would leak a record for each call.
+ */
+export function withEitherSignal<T>(
+  a: AbortSignal | undefined,
+  b: AbortSignal | undefined,
+  call: (signal: AbortSignal | undefined) => Promise<T>,
+): Promise<T> {
+  if (a === undefined || b === undefined) return call(a ?? b);
+  const either = new AbortController();
+  const unsubscribeA = onceAborted(a, () => either.abort(a.reason));
+  const unsubscribeB = onceAborted(b, () => either.abort(b.reason));
+  return call(either.signal).finally(() => {
+    unsubscribeA();
+    unsubscribeB();
+  });
+}

@@ -36,6 +36,7 @@ import { type ConnectionOptions, endpointsOf } from "./connection.ts";
 import { closedError, type Dial, Endpoints } from "./endpoints.ts";
 import { type ClientObserver, type RequestTrace, withLog } from "./events.ts";
 import { Registrations } from "./exactly-once.ts";
+import { warnOfIgnoredOptions } from "./ignored-options.ts";
 import { type ClientHost, Keys } from "./keys.ts";
 import { CALL, CALL_OPTIONS, type RequestOptions, type SendOptions } from "./kv.ts";
 import { type LeaseHost, Leases } from "./lease.ts";
@@ -307,6 +308,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         failed: (channel) => this.#route.failed(channel),
         findAnother: () => this.#route.findAnother(),
         ended: () => this.#watches.delete(watch),
+        warnOnce: this.host.warnOnce,
         prefix,
         unreadEvents: this.#unreadEvents,
       },
@@ -405,6 +407,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const call = { signal, timeoutMs };
     const connectMs = options.timeoutMs ?? this.#timeoutMs;
     return new this.#SnapshotStream({
+      warnOnce: this.host.warnOnce,
       open: async () => {
         const request = { kind: "snapshot" } as const;
         const deadline = this.#startCall(call) + connectMs;
@@ -584,7 +587,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * client of an embedded member revokes them. If a cancelled lock call is still deleting its keys, this waits for that,
    * for at most 5 seconds.
    */
-  async close(): Promise<void> {
+  close(): Promise<void>;
+  async close(ignored?: unknown): Promise<void> {
+    warnOfIgnoredOptions("client.close", ignored, this.host.warnOnce);
     const { sessions, isInProcess } = this.host;
     const ending = this.#awaitsCleanups
       ? sessions.close({ revokes: isInProcess, waitMs: this.#jobWaitMs() })

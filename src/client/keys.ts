@@ -1,6 +1,6 @@
 /** The key-value API, shared by clients and namespaces. */
 
-import type { Abortable } from "../base/abort.ts";
+import { type Abortable, withEitherSignal } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -282,7 +282,10 @@ export abstract class Keys {
    */
   txn(options: RequestOptions = {}): Txn {
     check(CALL_OPTIONS, options);
-    return new Txn((request) => this.request(resolveFences(this.host.prefix, request), options));
+    return new Txn((txn, { signal, timeoutMs = options.timeoutMs }) => {
+      const request = resolveFences(this.host.prefix, txn);
+      return withEitherSignal(options.signal, signal, (either) => this.request(request, { signal: either, timeoutMs }));
+    });
   }
 
   /**

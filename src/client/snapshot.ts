@@ -7,6 +7,7 @@ import type { Channel } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { SnapshotRequest } from "../protocol/requests.ts";
 import type { Response, SnapshotPartResult } from "../protocol/responses.ts";
+import { warnOfIgnoredOptions } from "./ignored-options.ts";
 
 /** Options of `client.snapshot()`. */
 export interface SnapshotOptions {
@@ -37,6 +38,7 @@ export interface SnapshotHost {
   /** Resolves with the channel to a member and the first chunk. */
   readonly open: () => Promise<readonly [Channel, SnapshotPart]>;
   readonly call: (channel: Channel, request: SnapshotRequest) => Promise<SnapshotPart>;
+  readonly warnOnce: (message: string, kind: string) => void;
 }
 
 /**
@@ -66,7 +68,9 @@ export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncD
   }
 
   /** Resolves once a member has responded. Rejects if none did. */
-  opened(): Promise<SnapshotInfo> {
+  opened(): Promise<SnapshotInfo>;
+  opened(ignored?: unknown): Promise<SnapshotInfo> {
+    warnOfIgnoredOptions("snapshot.opened", ignored, this.#host.warnOnce);
     return this.#opened.promise;
   }
 

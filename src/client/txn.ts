@@ -12,6 +12,7 @@ import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import type { OpResult, Response, TxnResult } from "../protocol/responses.ts";
 import {
   bytesOf,
+  CALL_OPTIONS,
   DELETE_OP_OPTIONS,
   type DeleteOpResult,
   type DeleteOptions,
@@ -28,6 +29,7 @@ import {
   putRequest,
   putResult,
   type RangeSelection,
+  type RequestOptions,
   rangeRequest,
   SELECTION_OPTIONS,
   selection,
@@ -152,7 +154,7 @@ export const compare = {
   },
 };
 
-export type Commit = (request: TxnRequest) => Promise<Response<TxnResult>>;
+export type Commit = (request: TxnRequest, options: RequestOptions) => Promise<Response<TxnResult>>;
 
 interface TxnParts<S extends readonly Op[], F extends readonly Op[]> {
   readonly compares?: readonly Compare[];
@@ -209,10 +211,15 @@ export class Txn<
   /**
    * Sends the transaction. Throws the errors of its operations, `TOO_MANY_OPS`, `TOO_MANY_KEYS` and `DUPLICATE_KEY`.
    * After an error, nothing has changed, unless its `outcome` says otherwise.
+   *
+   * If `txn()` has options too, either signal cancels the call, and the `timeoutMs` of `commit()` wins.
    */
-  async commit(): Promise<TxnResponse<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
+  async commit(
+    options: RequestOptions = {},
+  ): Promise<TxnResponse<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
+    check(CALL_OPTIONS, options);
     const { compares = [], success = [], failure = [] } = this.#parts;
-    const { header, result } = await this.#commit(txnRequest(compares, success, failure));
+    const { header, result } = await this.#commit(txnRequest(compares, success, failure), options);
     return printable({ header, ...(txnResult(result) as TxnOpResult<S, F> & { readonly succeeded: true }) });
   }
 }

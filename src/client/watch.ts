@@ -15,6 +15,7 @@ import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ZERO } from "../protocol/range.ts";
 import type { WatchCreate, WireEvent, WireWatchResponse } from "../protocol/watch.ts";
 import { mayReconnect } from "./endpoints.ts";
+import { warnOfIgnoredOptions } from "./ignored-options.ts";
 import {
   CALL,
   type Mutable,
@@ -119,6 +120,7 @@ export interface WatchHost {
   readonly failed: (channel: Channel) => void;
   readonly findAnother: () => Promise<boolean>;
   readonly ended: () => void;
+  readonly warnOnce?: (message: string, kind: string) => void;
   /** The namespace prefix: added to the keys of the request, and stripped from the keys of events. */
   readonly prefix?: Uint8Array | undefined;
   readonly unreadEvents?: UnreadEvents | undefined;
@@ -212,7 +214,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
    * Resolves once a member has accepted the watch. Without a `startRevision`, the watch reports every change after the
    * revision in this header. Rejects if the watch is closed or fails first.
    */
-  opened(): Promise<ResponseHeader> {
+  opened(): Promise<ResponseHeader>;
+  opened(ignored?: unknown): Promise<ResponseHeader> {
+    warnOfIgnoredOptions("watch.opened", ignored, this.#host.warnOnce);
     return this.#opened.promise;
   }
 

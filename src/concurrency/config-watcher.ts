@@ -2,12 +2,13 @@
  * Dynamic configuration: typed values that track one key, or all keys with a prefix. A reader always gets the latest
  * value, but may miss earlier ones.
  */
+import { onceAborted } from "../base/abort.ts";
 import { decodeUtf8, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { check, flag, func, object, type Schema } from "../base/validate.ts";
-import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
+import { bytesOf, CALL, type RequestOptions, SIGNAL_OPTION, type StoredKeyValue } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { reader, type StandardIssue, type Validated, type Validator } from "../client/value-schema.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
@@ -163,13 +164,15 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
   /**
    * Yields the current values, then each change. Each call starts an independent iteration. A slow reader skips older
    * updates, but always gets the latest update and the latest valid value. The iteration stops when you leave the loop
-   * or close the watcher. If the client closes, the iteration rejects with `CANCELLED`.
+   * or close the watcher. If `signal` aborts or the client closes, the iteration rejects with `CANCELLED`.
    */
-  updates(): AsyncIterableIterator<ConfigUpdate<T>> {
+  updates(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<ConfigUpdate<T>> {
+    check(SIGNAL_OPTION, options);
     const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));
     for (const update of [...this.#states.values()].flat()) reader.notify(update);
     if (this.#end === undefined) this.#readers.add(reader);
-    else reader.end(this.#end.error);
+    reader.cancelOn(options.signal);
+    if (this.#end !== undefined) reader.end(this.#end.error);
     return reader;
   }
 
@@ -346,6 +349,7 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   readonly #known: Set<string>;
   #waiting: Deferred<IteratorResult<ConfigUpdate<T>, undefined>> | undefined;
   #end: { error: unknown } | undefined;
+  #unsubscribe: (() => void) | undefined;
 
   /** `only` is the single watched key. The first update may report that this key does not exist. */
   constructor(only: string | undefined, slice: TimeSlice, onReturn: (reader: UpdateIterator<T>) => void) {
@@ -377,7 +381,19 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
     return undefined;
   }
 
+  cancelOn(signal: AbortSignal | undefined): void {
+    this.#unsubscribe = onceAborted(signal, () => this.#leave(new StoreError("CANCELLED", { cause: signal?.reason })));
+  }
+
+  /** Like `end`, but drops the pending updates. */
+  #leave(error: unknown): void {
+    this.#onReturn(this);
+    this.#pending.clear();
+    this.end(error);
+  }
+
   end(error: unknown): void {
+    this.#unsubscribe?.();
     this.#end ??= { error };
     const waiting = this.#waiting;
     this.#waiting = undefined;
@@ -400,9 +416,7 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   }
 
   async return(): Promise<IteratorResult<ConfigUpdate<T>, undefined>> {
-    this.#onReturn(this);
-    this.#pending.clear();
-    this.end(undefined);
+    this.#leave(undefined);
     return { done: true, value: undefined };
   }
 

@@ -1,4 +1,5 @@
 /** Ephemeral keys, for service discovery: keeps a key registered for as long as its process is alive. */
+
 import { onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
@@ -6,6 +7,7 @@ import { forCaller, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
+import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { bytesOf, CALL_OPTIONS, type RequestOptions } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, op } from "../client/txn.ts";
@@ -139,7 +141,9 @@ export class EphemeralKey implements AsyncDisposable {
    * Deletes the key and stops keeping it alive. Never rejects: if no member responds, the key expires after `ttl`
    * seconds. Safe to call twice.
    */
-  async close(): Promise<void> {
+  close(): Promise<void>;
+  async close(ignored?: unknown): Promise<void> {
+    warnOfIgnoredOptions("ephemeralKey.close", ignored, this.#client.host.warnOnce);
     this.#closed.abort(new StoreError("CANCELLED"));
     await this.#session?.[Symbol.asyncDispose]();
   }

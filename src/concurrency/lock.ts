@@ -4,6 +4,7 @@ import { forCaller, messageOf, StoreError, throwForCaller } from "../base/errors
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { fenceIn } from "../client/fence.ts";
+import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
@@ -164,7 +165,9 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * response, throws `DEADLINE_EXCEEDED` after 5 seconds. While the client is open, it then retries in the background for
    * up to one TTL, and at most a minute. Otherwise the session's lease expires by itself.
    */
-  async release(): Promise<boolean> {
+  release(): Promise<boolean>;
+  async release(ignored?: unknown): Promise<boolean> {
+    warnOfIgnoredOptions("lock.release", ignored, this.session.client.host.warnOnce);
     const wasHeld = this.#giveUp();
     try {
       const hadKey = await this.#holder.release();

@@ -4,6 +4,7 @@ import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
 import { check, firstArgument, object, type Schema, seconds } from "../base/validate.ts";
+import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { CALL, leaseSchema, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
 import { rejectYielding } from "../client/loops.ts";
@@ -229,7 +230,9 @@ export class Session implements AsyncDisposable {
    * Revokes the lease and deletes its keys, all in one revision. If no member is reachable, this rejects, and the lease
    * expires by itself within one TTL. If the lease is already gone, this resolves. Safe to call twice.
    */
-  close(): Promise<void> {
+  close(): Promise<void>;
+  close(ignored?: unknown): Promise<void> {
+    warnOfIgnoredOptions("session.close", ignored, this.client.host.warnOnce);
     // The lease expires by itself, and Docker kills a process ten seconds after SIGTERM. So do not wait long for a
     // response.
     const timeoutMs = Math.min(this.ttl * 1000, this.ended.aborted ? 2_000 : 5_000);

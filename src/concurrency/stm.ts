@@ -2,6 +2,7 @@ import { decodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { ERRORS, forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { check, func, listOf, object, oneOf, positive, type Schema, textOrBytes } from "../base/validate.ts";
+import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import {
   bytesOf,
   CALL,
@@ -245,7 +246,8 @@ class Attempt implements Stm {
     return this.#isolation !== "ReadCommitted" && this.#reads.size > 0;
   }
 
-  async get(key: string | Uint8Array): Promise<Uint8Array | undefined> {
+  async get(key: string | Uint8Array, ignored?: unknown): Promise<Uint8Array | undefined> {
+    warnOfIgnoredOptions("tx.get", ignored, this.#client.host.warnOnce);
     this.#check();
     const name = keyName(key);
     const written = this.#writes.get(name);
@@ -255,12 +257,14 @@ class Attempt implements Stm {
     return value === undefined ? undefined : new Uint8Array(value);
   }
 
-  async getText(key: string | Uint8Array): Promise<string | undefined> {
+  async getText(key: string | Uint8Array, ignored?: unknown): Promise<string | undefined> {
+    warnOfIgnoredOptions("tx.getText", ignored, this.#client.host.warnOnce);
     const value = await this.get(key);
     return value === undefined ? undefined : decodeUtf8(value);
   }
 
-  async revision(key: string | Uint8Array): Promise<number> {
+  async revision(key: string | Uint8Array, ignored?: unknown): Promise<number> {
+    warnOfIgnoredOptions("tx.revision", ignored, this.#client.host.warnOnce);
     this.#check();
     return (await this.#read(keyName(key)))?.modRevision ?? 0;
   }

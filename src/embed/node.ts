@@ -4,6 +4,7 @@ import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
+import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { Router } from "../client/router.ts";
 import {
   closeReplica,
@@ -36,6 +37,7 @@ import { fixedReplica } from "./fixed-replica.ts";
 import { checkAddresses, copyOptions, NODE_OPTIONS, type NodeOptions, usesAutopilot } from "./options.ts";
 import { resolvedOptions } from "./resolved-options.ts";
 import { openRouter } from "./router.ts";
+import { warnOnce } from "./warn-once.ts";
 
 const CLIENT_OPTIONS: Schema<NonNullable<Parameters<Node["client"]>[0]>> = object({
   exactlyOnce: flag,
@@ -285,7 +287,9 @@ export class Node implements AsyncDisposable {
    * on one replica, and only if you know that no cluster exists: never at each start. Throws `BAD_CONFIG` if this
    * replica, or one that it reaches, belongs to a cluster.
    */
-  bootstrap(): Promise<void> {
+  bootstrap(): Promise<void>;
+  bootstrap(ignored?: unknown): Promise<void> {
+    warnOfIgnoredOptions("node.bootstrap", ignored, warnOnce);
     return this.#replica.bootstrap().catch(throwForCaller);
   }
 
@@ -343,7 +347,9 @@ export class Node implements AsyncDisposable {
    * @example
    * const body = `${await registry.metrics()}\n${await node.metrics()}${client.metrics()}`;
    */
-  async metrics(): Promise<string> {
+  metrics(): Promise<string>;
+  async metrics(ignored?: unknown): Promise<string> {
+    warnOfIgnoredOptions("node.metrics", ignored, warnOnce);
     const text = await this.#replica.memberMetrics();
     return text ?? metricsWithoutMember(!this.#stopped.signal.aborted && this.leader !== undefined);
   }
@@ -359,7 +365,9 @@ export class Node implements AsyncDisposable {
    * Then the last writes are uploaded, and calls fail with `UNAVAILABLE`.
    * Without the autopilot, it does nothing and resolves at once, so the same shutdown code works in tests.
    */
-  async handover(): Promise<void> {
+  handover(): Promise<void>;
+  async handover(ignored?: unknown): Promise<void> {
+    warnOfIgnoredOptions("node.handover", ignored, warnOnce);
     if (this.#hasAutopilot) await handOver(this.#router, this.#replica);
   }
 

@@ -7,13 +7,13 @@ import { printable } from "../base/printable.ts";
 import { check, count, firstArgument, flag, func, object, type Schema, text } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
+import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
 import { writeFileAtomically } from "../platform/node/files.ts";
-
 import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
-
 import type { OpenSnapshot } from "./open-snapshot.ts";
+import { warnOnce } from "./warn-once.ts";
 
 export type { SnapshotSummary } from "../storage/snapshot-file.ts";
 
@@ -91,7 +91,9 @@ export interface BackupInfo {
  * Lists the automatic backups at a `backup.url`, newest first. It leaves out log objects that come after a gap, and
  * verifies nothing. Throws `BAD_CONFIG`, `FORMAT_TOO_NEW`, and `UNAVAILABLE` if the target fails.
  */
-export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
+export function listBackups(url: string): Promise<readonly BackupInfo[]>;
+export async function listBackups(url: string, ignored?: unknown): Promise<readonly BackupInfo[]> {
+  warnOfIgnoredOptions("listBackups", ignored, warnOnce);
   check(text, url, "url");
   const { catalogAt } = await storage();
   const catalog = await catalogAt(url);
@@ -108,7 +110,9 @@ export async function listBackups(url: string): Promise<readonly BackupInfo[]> {
  * `listBackups`, or a `backup.url` for its newest backup. Throws `SNAPSHOT_CORRUPT`, `FORMAT_TOO_NEW`, `FORMAT_TOO_OLD`, `DISK_FAILED`, and
  * the errors of `listBackups`.
  */
-export async function snapshotStatus(file: string): Promise<SnapshotSummary> {
+export function snapshotStatus(file: string): Promise<SnapshotSummary>;
+export async function snapshotStatus(file: string, ignored?: unknown): Promise<SnapshotSummary> {
+  warnOfIgnoredOptions("snapshotStatus", ignored, warnOnce);
   check(text, file, "file");
   const { openSnapshot, statusOf } = await storage();
   const snapshot = await openSnapshot(file);
