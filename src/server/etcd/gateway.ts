@@ -140,12 +140,21 @@ export class Gateway {
    * (backpressure).
    */
   async #sendInChunks(exchange: HttpExchange, parts: ChunkedResponse, isAborted: () => boolean): Promise<void> {
-    exchange.respond(200, headersFor(exchange));
+    const nextIteration = () => new Promise<void>((resolve) => this.#options.service.clock.defer(resolve));
     exchange.account.hold(parts.cost);
     try {
+      // Without a length, the body has several HTTP chunks, and Perl's Net::Etcd parses only one. The chunks are encoded
+      // twice, so that the whole body is never in memory. They are ASCII, because keys and values are in base64.
+      let length = 0;
+      for (const part of parts.json()) {
+        length += part.length;
+        await nextIteration();
+        if (isAborted()) return;
+      }
+      exchange.respond(200, { ...headersFor(exchange), "content-length": String(length) });
       for (const part of parts.json()) {
         exchange.write(encodeUtf8(part));
-        await new Promise<void>((resolve) => this.#options.service.clock.defer(resolve));
+        await nextIteration();
         while (!exchange.writable && !isAborted()) {
           await new Promise<void>((resolve) => {
             exchange.onWritable = resolve;

@@ -71,6 +71,16 @@ describe("a call", () => {
     expect(json).toMatchObject({ count: "100", header: { revision: expect.any(String) } });
   });
 
+  test("sends a large range with its length, because some clients parse only one HTTP chunk", async () => {
+    const client = member.client();
+    await Promise.all(Array.from({ length: 2_100 }, (_, i) => client.put(`hosts/é${i}`, "über")));
+    const body = JSON.stringify({ key: base64("hosts/"), range_end: base64("hosts0") });
+    const response = await fetch(`${url}/v3/kv/range`, { method: "POST", body });
+    const text = await response.text();
+    expect(response.headers.get("content-length")).toBe(String(Buffer.byteLength(text)));
+    expect(JSON.parse(text).kvs).toHaveLength(2_100);
+  });
+
   test("from an origin that is not allowed is rejected", async () => {
     const response = await fetch(`${url}/v3/kv/put`, {
       method: "POST",
