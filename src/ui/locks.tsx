@@ -1,11 +1,14 @@
 /** The "Locks" view: the holder of each lock, the leader of each election, their waiters, and the TTLs of leases. */
+
 import { useRef } from "preact/hooks";
+import { encodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { RequestOptions } from "../client/kv.ts";
 import { lockStatus } from "../concurrency/lock-status.ts";
 import { READERS } from "../lock-queue/sharing.ts";
 import type { LeaseDetails } from "../protocol/responses.ts";
+import { useQueryParam } from "./location.ts";
 import { useRevisionSamples } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
@@ -106,13 +109,21 @@ async function findQueues(client: Client, leases: readonly LeaseDetails[], optio
   return { names, isIncomplete: withSeveral.some((lease) => hasLock(lease) && !listed.includes(lease)) };
 }
 
-/** `known` has the queues of the last response. */
-async function read(client: Client, { isEtcd, leader }: UiSession, known: readonly Queue[], signal: AbortSignal) {
+/** Reads the queues whose names begin with `prefix`. `known` has the queues of the last response. */
+async function read(
+  client: Client,
+  { isEtcd, leader }: UiSession,
+  prefix: string,
+  known: readonly Queue[],
+  signal: AbortSignal,
+) {
   const timeoutMs = leader === undefined && !isEtcd ? NO_LEADER_TIMEOUT_MS : REFRESH_MS;
   const { header, leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
   const { names, isIncomplete } = await findQueues(client, leases, { signal, timeoutMs });
-  const queues = [...names.keys()]
+  const start = toAddress(encodeUtf8(prefix));
+  const matches = [...names.keys()].filter((address) => address.startsWith(start));
+  const queues = matches
     .sort()
     .slice(0, MAX_QUEUES)
     .map(async (address): Promise<Queue | undefined> => {
@@ -151,20 +162,22 @@ async function read(client: Client, { isEtcd, leader }: UiSession, known: readon
     more: more || isIncomplete,
     newest: { time: Date.now(), revision: header.revision },
     queues: (await Promise.all(queues)).filter((queue) => queue !== undefined),
-    left: Math.max(0, names.size - MAX_QUEUES),
+    left: Math.max(0, matches.length - MAX_QUEUES),
   };
 }
 
 export function Locks() {
   const session = useSession();
+  const [prefix, setPrefix] = useQueryParam("prefix");
   const known = useRef<readonly Queue[]>([]);
   const { response, error } = useQuery(
     async (client, signal) => {
-      const found = await read(client, session, known.current, signal);
+      const found = await read(client, session, prefix, known.current, signal);
       known.current = found.queues;
       return found;
     },
     session.isEtcd ? ETCD_REFRESH_MS : REFRESH_MS,
+    prefix,
   );
   const samples = useRevisionSamples(response?.newest);
   return (
@@ -175,6 +188,14 @@ export function Locks() {
         <section>
           <div class="section-header">
             <h2>Locks and elections</h2>
+            <input
+              class="mono"
+              type="search"
+              placeholder="Filter by prefix"
+              aria-label="Filter locks by prefix"
+              value={prefix}
+              onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
+            />
           </div>
           <div class="card">
             {response?.queues.map(({ name, fencingToken, since, permits, holders, contenders, count }) => (
@@ -226,7 +247,9 @@ export function Locks() {
                 name.
               </p>
             )}
-            {response?.queues.length === 0 && !response.more && <p class="muted empty">No locks or elections.</p>}
+            {response?.queues.length === 0 && !response.more && (
+              <p class="muted empty">No locks or elections{prefix !== "" && " with this prefix"}.</p>
+            )}
           </div>
         </section>
         <section>

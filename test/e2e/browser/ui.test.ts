@@ -609,6 +609,20 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect((await page.goto(`http://stranger.example:${port}/ui/`))?.status()).toBe(403);
   });
 
+  test("a filter by prefix finds the locks that do not fit on the page", async () => {
+    const { node, client } = await member();
+    const names = [...Array.from({ length: 52 }, (_, i) => `locks/${i}`), "locks/zoë"];
+    await Promise.all(names.map((name) => acquireLock(client, name, { ttl: 600 })));
+    const page = await open(node, "locks");
+    await page.getByText("3 more locks or elections not shown").waitFor();
+    await page.getByLabel("Filter locks by prefix").fill("locks/zoë");
+    await page.getByRole("heading", { name: "locks/zoë" }).waitFor();
+    expect(await page.getByRole("heading", { level: 3 }).count()).toBe(1);
+    expect(await page.getByText("not shown").count()).toBe(0);
+    await page.getByLabel("Filter locks by prefix").fill("zoë");
+    await page.getByText("No locks or elections with this prefix.").waitFor();
+  });
+
   test("restores the deleted keys of a folder and leaves the others unchanged", async () => {
     const { node, client } = await member();
     const keys = Array.from({ length: 150 }, (_, i) => `shop/carts/${i}`);
