@@ -502,6 +502,9 @@ class Launcher {
         : `quorate is ready: ${members.length} member${members.length === 1 ? "" : "s"}, leader ${leader}, endpoints ${clients.join(",")} (Ctrl-C stops)\n`,
     );
     if (this.#options.json) return;
+    if (this.#cluster.options.ui !== "off") {
+      log(`the web UI is at ${localUrl(members[0]!.clientUrl).replace(/^ws/, "http")}/ui/`);
+    }
     const isUsual = clients.every((url) => DEFAULT_ENDPOINTS.split(",").includes(url));
     const flags = (isUsual ? "" : ` --endpoints ${clients.join(",")}`) + (this.#options.makeCertificates ? tls : "");
     log(`try this in a second terminal: ${runnableAnywhere(`quorate put greeting hello${flags}`)}`);

@@ -259,6 +259,8 @@ test("--nodes 1 is a complete cluster, and the human ready line names leader and
     /^quorate is ready: 1 member, leader n1, endpoints 127\.0\.0\.1:\d+ \(Ctrl-C stops\)\n$/,
   );
   await launcher.until(({ stderr }) => stderr.includes("put greeting hello --endpoints"));
+  const [, ui] = /the web UI is at (.*)\n/.exec(launcher.stderr)!;
+  expect((await fetch(ui!, { method: "HEAD" })).headers.get("content-type")).toContain("text/html");
   // The suggested next command works as printed.
   const [, words] = /try this in a second terminal: .*quorate (.*)\n/.exec(launcher.stderr)!;
   expect(await quorate(words!.split(" "))).toMatchObject({ code: 0, stdout: "OK\n" });
