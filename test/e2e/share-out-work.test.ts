@@ -1,0 +1,132 @@
+/** Runs the example of docs/guide/share-out-work.md, in simulations and on real replicas. */
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { resolve } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import type { Client } from "../../src/index.ts";
+import { budget } from "../support/budget.ts";
+import { built } from "../support/build.ts";
+import { start } from "../support/cli.ts";
+import { temporaryDir } from "../support/directory.ts";
+import { openClient } from "../support/node.ts";
+import { freeBlock } from "../support/ports.ts";
+
+// The example imports the package by its name.
+built();
+
+const GUIDE = readFileSync("docs/guide/share-out-work.md", "utf8");
+const [SHARE_WORK = "", USAGE = ""] = [...GUIDE.matchAll(/^```js\n(.*?)^```$/gms)].map(([, code]) => code);
+
+let programs = 0;
+
+/** Writes a program in which `main` can call `replica`, which runs the example. */
+function programOf(tenants: number, main: string, usage = USAGE): string[] {
+  // Inside the project, so that packages resolve, and ignored by git.
+  mkdirSync(".sim", { recursive: true });
+  const file = resolve(".sim", `share-work-${process.pid}-${programs++}.mjs`);
+  const code = `${SHARE_WORK}
+    import assert from "node:assert/strict";
+    import { Node, op } from "quorate";
+    import { simulate } from "quorate/testing";
+    const tenants = Array.from({ length: ${tenants} }, (_, i) => "tenant" + i);
+    const advance = (tenant, cursor = "0", signal) => sleep(1_000, String(Number(cursor) + 1), { signal });
+    async function replica({ client, name, signal, poll = advance }) { ${usage} }
+    ${main}`;
+  writeFileSync(file, code);
+  onTestFinished(() => rmSync(file));
+  return [file];
+}
+
+/** Each put adds one, so a cursor that has skipped or gone back differs from its version. */
+const withFaults = (seeds: number): string => `
+  await simulate((sim) => {
+    sim.machines("web", 3, replica);
+    sim.finally(async (client) => {
+      const { kvs } = await client.get("cursors/", { prefix: true });
+      assert.equal(kvs.length, tenants.length);
+      for (const kv of kvs) assert.equal(kv.json(), kv.version);
+    });
+  }, { seeds: ${seeds}, timelineDir: ${JSON.stringify(temporaryDir())} });`;
+
+test("the guide has at most 700 words, with its code", () => {
+  expect(GUIDE.match(/\S+/g)!.length).toBeLessThanOrEqual(700);
+});
+
+test("no cursor skips or goes back under faults", async () => {
+  const ran = await start([], { program: programOf(12, withFaults(budget(2, 20))) }).ended;
+  expect(ran).toMatchObject({ code: 0, stderr: "", stdout: expect.stringContaining("seeds passed") });
+}, 600_000);
+
+test("simulate() finds the bug if the fence is removed", async () => {
+  const ran = await start([], { program: programOf(12, withFaults(20), USAGE.replace(".if(isOwner())", "")) }).ended;
+  expect(ran).toMatchObject({ code: 1, stderr: expect.stringMatching(/unfenced write: web\d writes cursors\//) });
+}, 600_000);
+
+test("a shard that keeps failing backs off, the others go on, and a shutdown leaves no lease", async () => {
+  const main = `
+    await simulate((sim) => {
+      const failedAt = [];
+      const poll = (tenant, ...rest) => {
+        if (tenant !== "tenant0") return advance(tenant, ...rest);
+        failedAt.push(performance.now());
+        throw new Error("the tenant is down");
+      };
+      sim.machine("web", (machine) => replica({ ...machine, poll }));
+      sim.finally(async (client) => {
+        assert.deepEqual(failedAt.map((at) => Math.round((at - failedAt[0]) / 1_000)), [0, 2, 6, 14, 30]);
+        assert.ok((await client.getJson("cursors/tenant1")) > 25);
+        assert.deepEqual((await client.lease.list()).leases, []);
+      });
+    }, { seeds: 1, faults: [], members: 1 });`;
+  expect(await start([], { program: programOf(2, main) }).ended).toMatchObject({ code: 0, stderr: "" });
+});
+
+/** Waits until each of the 200 shards has one candidate, and these are the given replicas. Returns the keys of the locks. */
+function settledOn(client: Client, names: readonly string[]) {
+  const read = async () => {
+    const { kvs } = await client.get("locks/shards/", { prefix: true });
+    const locks = kvs.map((kv) => ({ shard: kv.keyText().split("/")[2], name: kv.text(), token: kv.createRevision }));
+    expect([locks.length, new Set(locks.map(({ shard }) => shard)).size]).toEqual([200, 200]);
+    expect(new Set(locks.map(({ name }) => name))).toEqual(new Set(names));
+    // Each holder has moved its cursor.
+    const cursors = (await client.get("cursors/", { prefix: true })).kvs;
+    const newestToken = Math.max(...locks.map(({ token }) => token));
+    expect(cursors.filter(({ modRevision }) => modRevision > newestToken)).toHaveLength(200);
+    return locks;
+  };
+  return vi.waitFor(read, { timeout: 120_000, interval: 500 });
+}
+
+test("three real replicas share 200 shards, and a kill moves only those of the dead one", {
+  tags: ["nightly"],
+  timeout: 600_000,
+}, async () => {
+  const main = `
+    const node = await Node.open(JSON.parse(process.argv[3]));
+    await node.ready();
+    console.log("ready");
+    await replica({ client: node.client(), name: process.argv[2], signal: new AbortController().signal });`;
+  const [program, cwd, port] = [programOf(200, main), temporaryDir(), await freeBlock(6)];
+  const names = ["web1", "web2", "web3"];
+  const endpoints = names.map((_, i) => `127.0.0.1:${port + i}`);
+  const discovery = names.map((_, i) => `127.0.0.1:${port + 3 + i}`);
+  const replicas = names.map((name, i) => {
+    const urls = { listenClientUrl: `ws://${endpoints[i]}`, listenPeerUrl: `ws://${discovery[i]}` };
+    const options = { ...urls, dir: name, autopilot: { discovery }, backup: { url: `file:${cwd}/backups` } };
+    return start([name, JSON.stringify(options)], { program, cwd });
+  });
+  await Promise.all(replicas.map((replica) => replica.until(({ stdout }) => stdout.includes("ready"))));
+  const client = await openClient({ endpoints });
+  const voters = async () => (await client.members.list()).members.filter(({ isLearner }) => !isLearner);
+  await expect.poll(voters, { timeout: 120_000, interval: 500 }).toHaveLength(3);
+
+  const before = await settledOn(client, names);
+  for (const name of names) {
+    const share = before.filter((lock) => lock.name === name).length;
+    expect(share).toBeGreaterThanOrEqual(45);
+    expect(share).toBeLessThanOrEqual(90);
+  }
+
+  replicas[0]!.kill("SIGKILL");
+  const after = await settledOn(client, ["web2", "web3"]);
+  expect(after).toEqual(expect.arrayContaining(before.filter(({ name }) => name !== "web1")));
+});
