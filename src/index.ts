@@ -23,10 +23,10 @@ export { type ConnectOptions, connect } from "./embed/connect.ts";
 export { Node } from "./embed/node.ts";
 export type { NodeOptions } from "./embed/options.ts";
 export type { ClientTls, MemberTls } from "./embed/tls.ts";
-export type { NodeStatus, RecoverOptions, Recovery, Role } from "./lifecycle/status.ts";
 export type { Logger } from "./platform/log.ts";
 export type { UiMode } from "./protocol/request-table.ts";
 export type { StaticMember } from "./raft-host/options.ts";
+export type { NodeStatus, RecoverOptions, Recovery, Role } from "./replica/status.ts";
 export type { ServerOptions } from "./server/options.ts";
 
 // --- Keys: docs/guide/keys.md ---

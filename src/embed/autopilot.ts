@@ -2,8 +2,8 @@
 
 import { type AutopilotOptions, addressesIn, jobWaitMsOf } from "../autopilot/options.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
-import { Lifecycle } from "../lifecycle/lifecycle.ts";
-import { type Stage, throughStages } from "../lifecycle/local-replica.ts";
+import { Lifecycle } from "../replica/lifecycle.ts";
+import { type Stage, throughStages } from "../replica/local-replica.ts";
 import { dnsDiscovery } from "../transport/node/discovery.ts";
 import { assemble, type MemberHooks, type MemberOptions } from "./member.ts";
 import { ReplicaFileWriter } from "./replica-file.ts";

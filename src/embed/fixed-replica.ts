@@ -1,7 +1,7 @@
 /** A replica without the autopilot: one member, for as long as the node is open. */
 
 import { badConfig } from "../base/errors.ts";
-import { Listeners, type LocalReplica, type ReplicaState } from "../lifecycle/local-replica.ts";
+import { Listeners, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
 import type { LocalMember } from "./member.ts";
 
 export function fixedReplica(member: LocalMember): LocalReplica {

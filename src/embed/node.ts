@@ -7,21 +7,6 @@ import type { Client } from "../client/client.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { Router } from "../client/router.ts";
 import {
-  closeReplica,
-  followReplica,
-  handOver,
-  type LocalReplica,
-  metricsWithoutMember,
-} from "../lifecycle/local-replica.ts";
-import { simulatedNodes } from "../lifecycle/simulated.ts";
-import {
-  type NodeStatus,
-  RECOVER_OPTIONS,
-  type RecoverOptions,
-  type Recovery,
-  type Role,
-} from "../lifecycle/status.ts";
-import {
   BACKUP_FAILED,
   GOING_BACK,
   type Logger,
@@ -33,6 +18,15 @@ import {
 } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import type { Member } from "../protocol/key-value.ts";
+import {
+  closeReplica,
+  followReplica,
+  handOver,
+  type LocalReplica,
+  metricsWithoutMember,
+} from "../replica/local-replica.ts";
+import { simulatedNodes } from "../replica/simulated.ts";
+import { type NodeStatus, RECOVER_OPTIONS, type RecoverOptions, type Recovery, type Role } from "../replica/status.ts";
 import { fixedReplica } from "./fixed-replica.ts";
 import { checkAddresses, copyOptions, NODE_OPTIONS, type NodeOptions, usesAutopilot } from "./options.ts";
 import { resolvedOptions } from "./resolved-options.ts";

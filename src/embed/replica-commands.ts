@@ -1,13 +1,13 @@
 import { MARKERS } from "../backup/names.ts";
 import { badConfig } from "../base/errors.ts";
-import { recoverDirectory } from "../lifecycle/commands.ts";
-import { requestBootstrap, requestRecovery } from "../lifecycle/links.ts";
-import { recoverThroughTarget } from "../lifecycle/requests.ts";
-import type { RecoverOptions, Recovery, RecoveryRequest } from "../lifecycle/status.ts";
 import { silent } from "../platform/log.ts";
 import { directoryOf, openBackupUrl } from "../platform/node/backup-url.ts";
 import { absolutePath, requireOwner } from "../platform/node/files.ts";
 import { nodeWorld } from "../platform/node/world.ts";
+import { requestBootstrap, requestRecovery } from "../replica/links.ts";
+import { recoverDirectory } from "../replica/recovery/recover.ts";
+import { recoverThroughTarget } from "../replica/recovery/requests.ts";
+import type { RecoverOptions, Recovery, RecoveryRequest } from "../replica/status.ts";
 import { probeDataDir, WAL } from "../storage/data-dir.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { type ClientTls, openClientTls } from "./tls.ts";

@@ -9,12 +9,12 @@
 
 import { toHex } from "../base/bytes.ts";
 import { messageOf } from "../base/errors.ts";
-import type { LocalReplica, ReplicaState } from "../lifecycle/local-replica.ts";
 import type { Timer } from "../platform/clock.ts";
 import { type Disk, withoutLock } from "../platform/disk.ts";
 import { LOCK } from "../platform/node/directory-lock.ts";
 import { absolutePath, readText, replaceText } from "../platform/node/files.ts";
 import type { World } from "../platform/world.ts";
+import type { LocalReplica, ReplicaState } from "../replica/local-replica.ts";
 
 export interface ReplicaRecord
   extends Pick<ReplicaState, "clusterId" | "leader" | "members" | "reason" | "voterUrls" | "isHandedOver"> {

@@ -6,14 +6,14 @@
 import { deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { memberId } from "../base/ids.ts";
-import { Listeners, type ReplicaState, type Stage } from "../lifecycle/local-replica.ts";
-import { waitingState } from "../lifecycle/readiness.ts";
 import type { Timer } from "../platform/clock.ts";
 import { type Logger, NOT_READY } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import { randomId } from "../raft-host/bootstrap/initial-state.ts";
+import { Listeners, type ReplicaState, type Stage } from "../replica/local-replica.ts";
+import { waitingState } from "../replica/readiness.ts";
 import { readReplicaFile, replicaFileOf, WANTED_INTERVAL_MS, writeWanted } from "./replica-file.ts";
 
 export interface SharedDirectoryOptions {

@@ -1,9 +1,9 @@
 /** What the application's thread (thread.ts) and the member's thread (thread-worker.ts) exchange. */
 
 import type { AutopilotOptions } from "../autopilot/options.ts";
-import type { CloseOptions, ReplicaState } from "../lifecycle/local-replica.ts";
-import type { Recovery, RecoveryRequest } from "../lifecycle/status.ts";
 import type { Logger } from "../platform/log.ts";
+import type { CloseOptions, ReplicaState } from "../replica/local-replica.ts";
+import type { Recovery, RecoveryRequest } from "../replica/status.ts";
 import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
 import type { LocalMember, MemberOptions } from "./member.ts";
 import type { ResolvedOptions } from "./resolved-options.ts";

@@ -3,10 +3,10 @@ import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
-import type { ReplicaState, Stage } from "../lifecycle/local-replica.ts";
-import type { Recovery } from "../lifecycle/status.ts";
 import { limitsOf } from "../platform/limits.ts";
 import { setImmediate, setTimeout } from "../platform/node/real-time.ts";
+import type { ReplicaState, Stage } from "../replica/local-replica.ts";
+import type { Recovery } from "../replica/status.ts";
 import type { Server } from "../server/server.ts";
 import {
   type FromListener,

@@ -16,7 +16,7 @@
  *
  * A stream (`openStream`) and a one-off query (`openQuery`, the purpose "query") have no hellos. A member without data
  * sends a query to learn its own id, so the ids in its frames are ignored. They name no member for the purposes "client"
- * (peer-client.ts) and "autopilot" (lifecycle/links.ts) either.
+ * (peer-client.ts) and "autopilot" (replica/links.ts) either.
  *
  * With a secret, the proof also covers a digest of the dialled address. Otherwise a machine at a member's old address
  * could relay the handshake to the new one. If the address is not its own, the accepting side sends a redirect instead of

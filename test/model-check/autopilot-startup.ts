@@ -5,7 +5,7 @@
  */
 import { mayVote } from "../../src/autopilot/decide.ts";
 import { clusterId } from "../../src/base/ids.ts";
-import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/lifecycle/bootstrap-rules.ts";
+import { confirmedBy, type EmptyReplica, type Peer, startupStep } from "../../src/replica/bootstrap-rules.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

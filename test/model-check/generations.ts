@@ -9,7 +9,7 @@ import { isEmpty } from "../../src/backup/catalog.ts";
 import { type Marker, newestFirst, type Position } from "../../src/backup/names.ts";
 import { type Ownership, ownershipOf } from "../../src/backup/ownership.ts";
 import { clusterId, logIndex, memberId, term } from "../../src/base/ids.ts";
-import { foundCommand } from "../../src/lifecycle/generation-founder.ts";
+import { fitsOrigin, type Origin, originAfter } from "../../src/raft-host/data-dir/new-generation.ts";
 import {
   type Founding,
   hasLaterBackup,
@@ -23,8 +23,8 @@ import {
   type Source,
   successorOf,
   withClaim,
-} from "../../src/lifecycle/generations.ts";
-import { fitsOrigin, type Origin, originAfter } from "../../src/raft-host/data-dir/new-generation.ts";
+} from "../../src/replica/generations/generations.ts";
+import { foundCommand } from "../../src/replica/recovery/founder.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

@@ -8,7 +8,7 @@ import {
   SECOND_READ_MS,
   stepFor,
   type TargetRequest,
-} from "../../src/lifecycle/request-rules.ts";
+} from "../../src/replica/recovery/request-rules.ts";
 import { type Action, ActionModel, spend } from "./actions.ts";
 
 export interface Options {

@@ -3252,7 +3252,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "pilot-recovers-beside-leader",
     what: "a cluster is recovered a minute after its quorum began to respond, although it has a leader",
     edits: [{ in: "isElecting", find: "leader !== undefined", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/lifecycle/recovery.test.ts", name: "begins the minute anew" },
+    probe: { kind: "rule", file: "test/unit/replica/recovery.test.ts", name: "begins the minute anew" },
   },
   target(
     "unmounted-target",
@@ -4981,7 +4981,7 @@ export const MUTANTS: readonly Mutant[] = [
     id: "pilot-drops-last-report",
     what: "the last report of a process that has just exited is lost",
     edits: [{ in: "Links.takeReports", find: ", ...this.#justClosed.splice(0)", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/lifecycle/links.test.ts", name: "is returned once more" },
+    probe: { kind: "rule", file: "test/unit/replica/links.test.ts", name: "is returned once more" },
   },
   {
     id: "cli-takes-any-response",

@@ -6,7 +6,11 @@ import { onceAborted } from "../../src/base/abort.ts";
 import { messageOf, StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
 import { Router } from "../../src/client/router.ts";
-import { Lifecycle, type LifecycleOptions } from "../../src/lifecycle/lifecycle.ts";
+import type { BackupTarget } from "../../src/platform/backup-target.ts";
+import { type Clock, sleep } from "../../src/platform/clock.ts";
+import { type Logger, silent } from "../../src/platform/log.ts";
+import type { StaticMember } from "../../src/raft-host/options.ts";
+import { Lifecycle, type LifecycleOptions } from "../../src/replica/lifecycle.ts";
 import {
   type CloseOptions,
   closeReplica,
@@ -14,11 +18,7 @@ import {
   handOver,
   type LocalReplica,
   throughStages,
-} from "../../src/lifecycle/local-replica.ts";
-import type { BackupTarget } from "../../src/platform/backup-target.ts";
-import { type Clock, sleep } from "../../src/platform/clock.ts";
-import { type Logger, silent } from "../../src/platform/log.ts";
-import type { StaticMember } from "../../src/raft-host/options.ts";
+} from "../../src/replica/local-replica.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
 import { peerClientDialer } from "../../src/transport/peer-client.ts";
 

@@ -1,6 +1,6 @@
 /** `quorate recover`: makes the replicas found the next generation of their cluster, after a quorum loss or a mistake. */
 import { messageOf, StoreError } from "../../base/errors.ts";
-import type { Recovery, RecoveryRequest } from "../../lifecycle/status.ts";
+import type { Recovery, RecoveryRequest } from "../../replica/status.ts";
 import { EXIT, fail } from "../exit.ts";
 import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
 import { onShutdownSignal } from "../signals.ts";

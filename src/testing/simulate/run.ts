@@ -7,13 +7,13 @@ import { revision as toRevision } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
 import { simulation } from "../../client/simulated.ts";
+import { SYSTEM_USER } from "../../protocol/identity.ts";
 import {
   type FixedReplica,
   type SimulatedNode,
   type SimulatedNodeOptions,
   simulatedNodes,
-} from "../../lifecycle/simulated.ts";
-import { SYSTEM_USER } from "../../protocol/identity.ts";
+} from "../../replica/simulated.ts";
 import type { Server } from "../../server/server.ts";
 import { clientIn, SimulatedCluster } from "../cluster.ts";
 import { withOwnFiles } from "../sandbox/call-site.ts";

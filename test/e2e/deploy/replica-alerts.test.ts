@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { putEphemeral } from "../../../src/index.ts";
-import { metricsWithoutMember } from "../../../src/lifecycle/local-replica.ts";
+import { metricsWithoutMember } from "../../../src/replica/local-replica.ts";
 import { FIVE, followersOf, listed, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 import { hasPromtool, PANELS, RULES, Scrapes } from "../../support/scrapes.ts";
 

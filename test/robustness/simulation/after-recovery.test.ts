@@ -8,9 +8,9 @@ import { acquireLock, tryAcquireLock, withLeadership, withLock } from "../../../
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { withReadLock, withSemaphore } from "../../../src/concurrency/shared-lock.ts";
-import type { RecoveryRequest } from "../../../src/lifecycle/status.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
+import type { RecoveryRequest } from "../../../src/replica/status.ts";
 import { isInLockDelay, lockDelayLease } from "../../../src/state-machine/lock-delay.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
 import { requestIn } from "../../support/memory-exchange.ts";

@@ -5,10 +5,10 @@
 import { describe, expect, test } from "vitest";
 import { formatId } from "../../../src/base/ids.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
-import { type EmptyReplica, type Peer, startupStep } from "../../../src/lifecycle/bootstrap-rules.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { isJoint } from "../../../src/raft/membership.ts";
+import { type EmptyReplica, type Peer, startupStep } from "../../../src/replica/bootstrap-rules.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
 import { tapHellos } from "../../support/hellos.ts";
 import {

@@ -1,7 +1,7 @@
 /** A backup target after months, on virtual time: its listings take long, or it has lost everything. */
 import { describe, expect, test } from "vitest";
 import { AUTOPILOT_DEFAULTS } from "../../../src/autopilot/options.ts";
-import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
+import { recoverThroughTarget } from "../../../src/replica/recovery/requests.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { type Rig, started } from "../../support/replica-scenario.ts";
 

@@ -1,13 +1,13 @@
 /** `quorate recover --to`, on virtual time (decision 58). */
 import { describe, expect, test } from "vitest";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
-import { requestRecovery } from "../../../src/lifecycle/links.ts";
-import { recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
-import type { Recovery, RecoveryRequest } from "../../../src/lifecycle/status.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { GOING_BACK, silent } from "../../../src/platform/log.ts";
 import { TTL_MAX } from "../../../src/protocol/requests.ts";
+import { requestRecovery } from "../../../src/replica/links.ts";
+import { recoverThroughTarget } from "../../../src/replica/recovery/requests.ts";
+import type { Recovery, RecoveryRequest } from "../../../src/replica/status.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 import { SECRET } from "../../support/simulated-replicas.ts";

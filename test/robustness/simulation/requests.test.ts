@@ -2,11 +2,11 @@
 import { describe, expect, test } from "vitest";
 import { BACKUPS, MARKERS } from "../../../src/backup/names.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { requestRecovery } from "../../../src/lifecycle/links.ts";
-import { REQUEST, recoverThroughTarget } from "../../../src/lifecycle/requests.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
+import { requestRecovery } from "../../../src/replica/links.ts";
+import { REQUEST, recoverThroughTarget } from "../../../src/replica/recovery/requests.ts";
 import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";

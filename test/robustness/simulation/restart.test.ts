@@ -4,9 +4,9 @@ import { BACKUPS, MARKERS, nameOf, positionOf } from "../../../src/backup/names.
 import { messageOf } from "../../../src/base/errors.ts";
 import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
-import { recoverDirectory } from "../../../src/lifecycle/commands.ts";
-import { readCluster, writeCluster } from "../../../src/lifecycle/directory.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { readCluster, writeCluster } from "../../../src/replica/directory.ts";
+import { recoverDirectory } from "../../../src/replica/recovery/recover.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";

@@ -2,8 +2,8 @@
 import { describe, expect, test } from "vitest";
 import { Observer } from "../../../src/autopilot/observer.ts";
 import { memberId } from "../../../src/base/ids.ts";
-import { readCluster } from "../../../src/lifecycle/directory.ts";
 import { withoutLock } from "../../../src/platform/disk.ts";
+import { readCluster } from "../../../src/replica/directory.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
 import {
   FOUR,

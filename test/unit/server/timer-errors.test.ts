@@ -1,8 +1,8 @@
 /** An error in a timer stops its member or replica. The simulator's clock would throw an uncaught one into the test. */
 import { expect, test } from "vitest";
-import { Lifecycle } from "../../../src/lifecycle/lifecycle.ts";
 import { type Clock, detach } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
+import { Lifecycle } from "../../../src/replica/lifecycle.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { listOf, peerUrlOf } from "../../support/simulated-replicas.ts";

@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
-import { Links, requestBootstrap } from "../../../src/lifecycle/links.ts";
+import { Links, requestBootstrap } from "../../../src/replica/links.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";

@@ -1,9 +1,9 @@
 /** The faults of a churn run: what a platform and its discovery do to the replicas. */
 
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
-import { foundingReason } from "../../../../src/lifecycle/reasons.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
+import { foundingReason } from "../../../../src/replica/reasons.ts";
 import type { CrashMode } from "../../../../src/testing/world.ts";
 import { peerUrlOf } from "../../../support/simulated-replicas.ts";
 import type { CustomFault, FaultKind } from "../../framework/nemesis.ts";

@@ -13,10 +13,10 @@ import { rolledBackAdvice } from "../state-machine/state-machine.ts";
 import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";
-import { hasLostMarkers } from "./generations.ts";
+import { hasLostMarkers } from "./generations/generations.ts";
+import { areArriving, mayHaveLeader } from "./generations/uploads.ts";
 import { failsToElect, periodsSearched, type Search, startupOf } from "./search.ts";
 import { hasData } from "./state.ts";
-import { areArriving, mayHaveLeader } from "./uploads.ts";
 
 /** A status names at most this many addresses that do not respond. */
 const DIAL_ERRORS_MAX = 3;

@@ -1,27 +1,31 @@
 /** Carries out `recover`: on a running replica, or on the sealed directory of a stopped one. */
-import { mayVote } from "../autopilot/decide.ts";
-import type { Report } from "../autopilot/report.ts";
-import { type Contents, isEmpty, newestUpload } from "../backup/catalog.ts";
-import { twoHistories } from "../backup/chain.ts";
-import { type Moment, parseMoment, whyNotFound } from "../backup/moment.ts";
-import { type Backup, nameOf } from "../backup/names.ts";
-import { newestGeneration } from "../backup/ownership.ts";
-import { clusterId, memberId } from "../base/ids.ts";
-import { check, text } from "../base/validate.ts";
-import { type Clock, OwnedClock } from "../platform/clock.ts";
-import { randomId } from "../raft-host/bootstrap/initial-state.ts";
-import { originAfter, restartInPlace } from "../raft-host/data-dir/new-generation.ts";
-import { openMember } from "../raft-host/data-dir/open.ts";
-import type { RaftHostWorld } from "../raft-host/options.ts";
-import type { ReplicaFacts } from "./facts.ts";
+import { mayVote } from "../../autopilot/decide.ts";
+import type { Report } from "../../autopilot/report.ts";
+import { type Contents, isEmpty, newestUpload } from "../../backup/catalog.ts";
+import { twoHistories } from "../../backup/chain.ts";
+import { type Moment, parseMoment, whyNotFound } from "../../backup/moment.ts";
+import { type Backup, nameOf } from "../../backup/names.ts";
+import { newestGeneration } from "../../backup/ownership.ts";
+import { clusterId, memberId } from "../../base/ids.ts";
+import { check, text } from "../../base/validate.ts";
+import { type Clock, OwnedClock } from "../../platform/clock.ts";
+import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
+import { originAfter, restartInPlace } from "../../raft-host/data-dir/new-generation.ts";
+import { openMember } from "../../raft-host/data-dir/open.ts";
+import type { RaftHostWorld } from "../../raft-host/options.ts";
+import type { ReplicaFacts } from "../facts.ts";
 import {
-  type Founder,
-  foundCommand,
-  newestRevisionBefore,
-  type OwnData,
-  sealedPosition,
-} from "./generation-founder.ts";
-import { type ChosenBackup, describe, type Founding, type RecoveryPlan, recoveryOf, undoOf } from "./generations.ts";
+  type ChosenBackup,
+  describe,
+  type Founding,
+  type RecoveryPlan,
+  recoveryOf,
+  undoOf,
+} from "../generations/generations.ts";
+import { mayHaveLeader } from "../generations/uploads.ts";
+import { isLeader, LEADER_POLL_MS, type Search } from "../search.ts";
+import { RECOVER_OPTIONS, type RecoverOptions, type Recovery, type RecoveryRequest } from "../status.ts";
+import { type Founder, foundCommand, newestRevisionBefore, type OwnData, sealedPosition } from "./founder.ts";
 import {
   HAS_QUORUM,
   isObjection,
@@ -30,10 +34,7 @@ import {
   recoverySourcesOfLeader,
   refusal,
   stillUploads,
-} from "./recovery.ts";
-import { isLeader, LEADER_POLL_MS, type Search } from "./search.ts";
-import { RECOVER_OPTIONS, type RecoverOptions, type Recovery, type RecoveryRequest } from "./status.ts";
-import { mayHaveLeader } from "./uploads.ts";
+} from "./recovery-rules.ts";
 
 /** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
 const LOCK_DELAY_MS = 10_000 + LEADER_POLL_MS;

@@ -1,17 +1,17 @@
 /** What a replica makes of the operator's commands `bootstrap` and `recover`, as pure functions. */
-import { mayVote } from "../autopilot/decide.ts";
-import { type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
-import { type Contents, newestUpload } from "../backup/catalog.ts";
-import { hasOtherToken, OTHER_TOKEN } from "../backup/ownership.ts";
-import { badConfig, type Outcome, StoreError } from "../base/errors.ts";
-import { objectionTo } from "./bootstrap-rules.ts";
-import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
-import { type RecoverySources, type Source, supersedes } from "./generations.ts";
-import { objectionOfTarget } from "./reasons.ts";
+import { mayVote } from "../../autopilot/decide.ts";
+import { type ClusterView, isSameCluster, type Report } from "../../autopilot/report.ts";
+import { type Contents, newestUpload } from "../../backup/catalog.ts";
+import { hasOtherToken, OTHER_TOKEN } from "../../backup/ownership.ts";
+import { badConfig, type Outcome, StoreError } from "../../base/errors.ts";
+import { objectionTo } from "../bootstrap-rules.ts";
+import { ownReport, quorumLoss, type ReplicaFacts } from "../facts.ts";
+import { type RecoverySources, type Source, supersedes } from "../generations/generations.ts";
+import { hasArrivedWithin, type Uploads } from "../generations/uploads.ts";
+import { objectionOfTarget } from "../reasons.ts";
+import { failsToElect, isLeader, type Search } from "../search.ts";
+import { isResting } from "../state.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
-import { failsToElect, isLeader, type Search } from "./search.ts";
-import { isResting } from "./state.ts";
-import { hasArrivedWithin, type Uploads } from "./uploads.ts";
 
 export const HAS_QUORUM = "the cluster has a quorum";
 export const NEW_LEADER = "the leader has changed: try again";

@@ -1,8 +1,8 @@
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
-import type { Input } from "../../../src/lifecycle/facts.ts";
-import type { Resting, Sealed } from "../../../src/lifecycle/state.ts";
-import { nextState } from "../../../src/lifecycle/transitions.ts";
+import type { Input } from "../../../src/replica/facts.ts";
+import type { Resting, Sealed } from "../../../src/replica/state.ts";
+import { nextState } from "../../../src/replica/transitions.ts";
 import {
   A,
   CLUSTER,

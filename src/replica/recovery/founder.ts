@@ -10,35 +10,35 @@ import {
   type History,
   newestUpload,
   uploadsOf,
-} from "../backup/catalog.ts";
-import { twoHistories } from "../backup/chain.ts";
-import type { Moment, MomentLookup } from "../backup/moment.ts";
-import type { Position } from "../backup/names.ts";
-import { newestGeneration } from "../backup/ownership.ts";
-import { unlessAborted } from "../base/abort.ts";
-import { fail } from "../base/assert.ts";
-import { messageOf, StoreError } from "../base/errors.ts";
-import { type ClusterId, clusterId, type MemberId } from "../base/ids.ts";
-import type { BackupTarget } from "../platform/backup-target.ts";
-import { sleep } from "../platform/clock.ts";
-import { GOING_BACK } from "../platform/log.ts";
-import { randomId } from "../raft-host/bootstrap/initial-state.ts";
+} from "../../backup/catalog.ts";
+import { twoHistories } from "../../backup/chain.ts";
+import type { Moment, MomentLookup } from "../../backup/moment.ts";
+import type { Position } from "../../backup/names.ts";
+import { newestGeneration } from "../../backup/ownership.ts";
+import { unlessAborted } from "../../base/abort.ts";
+import { fail } from "../../base/assert.ts";
+import { messageOf, StoreError } from "../../base/errors.ts";
+import { type ClusterId, clusterId, type MemberId } from "../../base/ids.ts";
+import type { BackupTarget } from "../../platform/backup-target.ts";
+import { sleep } from "../../platform/clock.ts";
+import { GOING_BACK } from "../../platform/log.ts";
+import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import {
   createFounder,
   type FounderCopy,
   originAfter,
   type Predecessor,
   restoreFounder,
-} from "../raft-host/data-dir/new-generation.ts";
-import type { RaftHostWorld } from "../raft-host/options.ts";
-import type { RaftHost } from "../raft-host/raft-host.ts";
-import { snapshotHeadOf } from "../raft-host/snapshot/head.ts";
-import type { Backups } from "../server/backup/backups.ts";
-import type { FoundCommand } from "../state-machine/command.ts";
-import type { StateMachine } from "../state-machine/state-machine.ts";
-import { snapshotFile } from "../storage/snapshot-file.ts";
-import { abandonFounding, beginFounding, commitFounding, prepareFounding, writeClaims } from "./directory.ts";
-import type { Config, LastCall } from "./facts.ts";
+} from "../../raft-host/data-dir/new-generation.ts";
+import type { RaftHostWorld } from "../../raft-host/options.ts";
+import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { snapshotHeadOf } from "../../raft-host/snapshot/head.ts";
+import type { Backups } from "../../server/backup/backups.ts";
+import type { FoundCommand } from "../../state-machine/command.ts";
+import type { StateMachine } from "../../state-machine/state-machine.ts";
+import { snapshotFile } from "../../storage/snapshot-file.ts";
+import { abandonFounding, beginFounding, commitFounding, prepareFounding, writeClaims } from "../directory.ts";
+import type { Config, LastCall } from "../facts.ts";
 import {
   type Claim,
   type EarlierRun,
@@ -50,14 +50,14 @@ import {
   type RecoveryPlan,
   undoOf,
   withClaim,
-} from "./generations.ts";
-import { Polled } from "./polled.ts";
-import { WAITING_FOR_FOUNDER } from "./reasons.ts";
-import { HAS_QUORUM, refusal, TURNS_AUTH_OFF, withOutcome } from "./recovery.ts";
+} from "../generations/generations.ts";
+import { hasUploadAfter, mayHaveLeader, nextUploads, UPLOADS_AGAIN, type Uploads } from "../generations/uploads.ts";
+import { Polled } from "../polled.ts";
+import { WAITING_FOR_FOUNDER } from "../reasons.ts";
+import { LEADER_POLL_MS } from "../search.ts";
+import type { Opening } from "../state.ts";
+import { HAS_QUORUM, refusal, TURNS_AUTH_OFF, withOutcome } from "./recovery-rules.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
-import { LEADER_POLL_MS } from "./search.ts";
-import type { Opening } from "./state.ts";
-import { hasUploadAfter, mayHaveLeader, nextUploads, UPLOADS_AGAIN, type Uploads } from "./uploads.ts";
 
 /** The backoff after a founding has failed doubles from the first up to the second. */
 const BACKOFF_MIN_MS = 1_000;

@@ -24,7 +24,7 @@ import type { Network } from "../transport/network.ts";
 import { discardLearner, finishFounding, forgetMember, removeClaim, retireData, writeCluster } from "./directory.ts";
 import { type Config, isForming, ownReport, type RunningMember, type Self } from "./facts.ts";
 import { FullDisk } from "./full-disk.ts";
-import { type OwnData, sealedPosition } from "./generation-founder.ts";
+import { type OwnData, sealedPosition } from "./recovery/founder.ts";
 import { backupIncomplete, UPLOAD_SHARE } from "./shutdown.ts";
 import { directoryOf, type Opening, type Retiring, type Sealed, type Starting, type Stopping } from "./state.ts";
 

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import type { Input } from "../../../src/lifecycle/facts.ts";
-import { isHandedOver, nextExit, stoppingOf } from "../../../src/lifecycle/shutdown.ts";
+import type { Input } from "../../../src/replica/facts.ts";
+import { isHandedOver, nextExit, stoppingOf } from "../../../src/replica/shutdown.ts";
 import { A, ALONE, CONFIG, called, given, planned, RUNNING, report } from "./examples.ts";
 
 const WITH_BACKUP = { ...CONFIG, hasBackup: true };

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import type { Input } from "../../../src/lifecycle/facts.ts";
-import { nextReadiness } from "../../../src/lifecycle/readiness.ts";
-import type { Role } from "../../../src/lifecycle/status.ts";
+import type { Input } from "../../../src/replica/facts.ts";
+import { nextReadiness } from "../../../src/replica/readiness.ts";
+import type { Role } from "../../../src/replica/status.ts";
 import { A, ALONE, B, C, called, given, member, planned, SPARE, SPARE_ID, WAITING } from "./examples.ts";
 
 const learner = { member: member({ conf: { ...member().conf, voters: [B, C], learners: [A] } }) };

@@ -1,6 +1,9 @@
 /** How a removed member moves its data aside. */
 import { expect, test } from "vitest";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
+import { initialStateOf } from "../../../src/raft-host/bootstrap/initial-state.ts";
+import { createFounder } from "../../../src/raft-host/data-dir/new-generation.ts";
+import { createMember } from "../../../src/raft-host/data-dir/open.ts";
 import {
   beginFounding,
   commitFounding,
@@ -11,11 +14,8 @@ import {
   prepareFounding,
   readCluster,
   retireData,
-} from "../../../src/lifecycle/directory.ts";
-import { foundCommand } from "../../../src/lifecycle/generation-founder.ts";
-import { initialStateOf } from "../../../src/raft-host/bootstrap/initial-state.ts";
-import { createFounder } from "../../../src/raft-host/data-dir/new-generation.ts";
-import { createMember } from "../../../src/raft-host/data-dir/open.ts";
+} from "../../../src/replica/directory.ts";
+import { foundCommand } from "../../../src/replica/recovery/founder.ts";
 import { openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 

@@ -3,14 +3,14 @@
  * (docs/internals/decisions/0053 and 0056). They work on old news. So a founder must still win the generation's marker.
  */
 
-import type { ClusterIdentity } from "../autopilot/report.ts";
-import { type Contents, newestUpload, uploadsOf } from "../backup/catalog.ts";
+import type { ClusterIdentity } from "../../autopilot/report.ts";
+import { type Contents, newestUpload, uploadsOf } from "../../backup/catalog.ts";
 
-import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../backup/names.ts";
-import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../backup/ownership.ts";
-import type { ClusterId } from "../base/ids.ts";
-import { revisionAbove } from "../raft-host/data-dir/restore.ts";
-import type { Recovery } from "./status.ts";
+import { isSealedElsewhere, type Marker, nameOf, newestFirst, type Position } from "../../backup/names.ts";
+import { hasOtherToken, newestGeneration, type Ownership, ownershipOf } from "../../backup/ownership.ts";
+import type { ClusterId } from "../../base/ids.ts";
+import { revisionAbove } from "../../raft-host/data-dir/restore.ts";
+import type { Recovery } from "../status.ts";
 
 /** A copy of the data, on a replica's disk or in the target. */
 export interface Source {

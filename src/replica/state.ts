@@ -13,7 +13,7 @@ import type { MemberId } from "../base/ids.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { Origin } from "../raft-host/data-dir/new-generation.ts";
 import type { Preloaded } from "../raft-host/state/loading.ts";
-import type { Founding } from "./generations.ts";
+import type { Founding } from "./generations/generations.ts";
 
 interface Identity {
   /**

@@ -8,10 +8,10 @@ import {
   type Input,
   type ReplicaFacts,
   type RunningMember,
-} from "../../../src/lifecycle/facts.ts";
-import { NO_SEARCH, nextSearch, type Search } from "../../../src/lifecycle/search.ts";
-import { nextExit } from "../../../src/lifecycle/shutdown.ts";
-import type { Running, Spare, Waiting } from "../../../src/lifecycle/state.ts";
+} from "../../../src/replica/facts.ts";
+import { NO_SEARCH, nextSearch, type Search } from "../../../src/replica/search.ts";
+import { nextExit } from "../../../src/replica/shutdown.ts";
+import type { Running, Spare, Waiting } from "../../../src/replica/state.ts";
 
 export const A = memberId(1n);
 export const B = memberId(2n);

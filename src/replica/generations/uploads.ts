@@ -2,9 +2,9 @@
  * What a replica without a leader learns from the uploads in the backup target: while they arrive, the cluster is alive.
  * It is pure. All times are those of the replica's monotonic clock, because the uploader's clock may differ.
  */
-import { type Contents, newestUpload } from "../backup/catalog.ts";
-import { newestFirst, type Position } from "../backup/names.ts";
-import { newestGeneration } from "../backup/ownership.ts";
+import { type Contents, newestUpload } from "../../backup/catalog.ts";
+import { newestFirst, type Position } from "../../backup/names.ts";
+import { newestGeneration } from "../../backup/ownership.ts";
 
 export const UPLOADS_AGAIN = "the cluster uploads backups again";
 

@@ -2,7 +2,7 @@
 import { describe, expect, test, vi } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
-import { Links, requestBootstrap } from "../../../src/lifecycle/links.ts";
+import { Links, requestBootstrap } from "../../../src/replica/links.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { Handshake } from "../../../src/transport/handshake.ts";
 

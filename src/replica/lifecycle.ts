@@ -28,19 +28,19 @@ import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
 import type { Authority } from "./bootstrap-rules.ts";
-import { type RecoveringReplica, recover } from "./commands.ts";
 import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster } from "./directory.ts";
 import { type Config, type Exit, factsOf, isForming, isGathering, type ReplicaFacts, type Self } from "./facts.ts";
-import { cancelled, Founder } from "./generation-founder.ts";
-import { describe, isRecovery } from "./generations.ts";
+import { describe, isRecovery } from "./generations/generations.ts";
 import { CALLER_LOST, Links } from "./links.ts";
 import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
 import { MemberHost, type Metrics } from "./member-host.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
 import { nextReadiness, type Readiness, WARN_AFTER_MS, waitingState } from "./readiness.ts";
-import { objectionToBootstrap } from "./recovery.ts";
-import { type RequestRole, requestRoleOf } from "./request-rules.ts";
-import { Requests } from "./requests.ts";
+import { cancelled, Founder } from "./recovery/founder.ts";
+import { type RecoveringReplica, recover } from "./recovery/recover.ts";
+import { objectionToBootstrap } from "./recovery/recovery-rules.ts";
+import { type RequestRole, requestRoleOf } from "./recovery/request-rules.ts";
+import { Requests } from "./recovery/requests.ts";
 import {
   discoveryIntervalMs,
   hasPlan,

@@ -3,12 +3,12 @@
  * No rule compares two clocks. The sender rewrites its request each second with its age, so a request that does not
  * change has expired.
  */
-import { mayVote } from "../autopilot/decide.ts";
-import { hasOtherToken } from "../backup/ownership.ts";
-import type { ReplicaFacts } from "./facts.ts";
-import { isLeader, LEADER_POLL_MS, SEARCH_INTERVAL_MS } from "./search.ts";
-import { hasData, isResting } from "./state.ts";
-import type { RecoveryRequest } from "./status.ts";
+import { mayVote } from "../../autopilot/decide.ts";
+import { hasOtherToken } from "../../backup/ownership.ts";
+import type { ReplicaFacts } from "../facts.ts";
+import { isLeader, LEADER_POLL_MS, SEARCH_INTERVAL_MS } from "../search.ts";
+import { hasData, isResting } from "../state.ts";
+import type { RecoveryRequest } from "../status.ts";
 
 /** What a poll of the target may take beyond its interval. */
 const POLL_DELAY_MS = 3 * SEARCH_INTERVAL_MS;

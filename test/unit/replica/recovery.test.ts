@@ -1,12 +1,12 @@
 import { expect, test } from "vitest";
-import type { Input } from "../../../src/lifecycle/facts.ts";
+import type { Input } from "../../../src/replica/facts.ts";
 import {
   HAS_QUORUM,
   objectionToBootstrap,
   objectionToRecovery,
   recoverySourcesOf,
-} from "../../../src/lifecycle/recovery.ts";
-import { NO_SEARCH, nextSearch } from "../../../src/lifecycle/search.ts";
+} from "../../../src/replica/recovery/recovery-rules.ts";
+import { NO_SEARCH, nextSearch } from "../../../src/replica/search.ts";
 import {
   ALONE,
   CLUSTER,

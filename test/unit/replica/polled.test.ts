@@ -1,7 +1,7 @@
 /** What the autopilot makes of the results of discovery. */
 import { expect, test } from "vitest";
-import { discoveryOf, type Polled, peerUrlOf } from "../../../src/lifecycle/polled.ts";
 import { sleep } from "../../../src/platform/clock.ts";
+import { discoveryOf, type Polled, peerUrlOf } from "../../../src/replica/polled.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
 async function called<A, T>(make: (world: Parameters<typeof discoveryOf>[0]) => Polled<A, T>, argument: A) {

@@ -9,12 +9,12 @@ import { fitsOrigin } from "../raft-host/data-dir/new-generation.ts";
 import { isRemovalDurable } from "../raft-host/membership/removal.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { mayRestartInPlace, type ReplicaFacts, type RunningMember } from "./facts.ts";
-import { type Founding, hasLaterBackup, isRecovery, type Knowledge, successorOf } from "./generations.ts";
-import { NEW_LEADER, objectionToRecovery, ownSource, stillUploads } from "./recovery.ts";
+import { type Founding, hasLaterBackup, isRecovery, type Knowledge, successorOf } from "./generations/generations.ts";
+import { UPLOADS_AGAIN } from "./generations/uploads.ts";
+import { NEW_LEADER, objectionToRecovery, ownSource, stillUploads } from "./recovery/recovery-rules.ts";
 import { isLeader, periodsSearched, type Search, startupOf } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
 import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
-import { UPLOADS_AGAIN } from "./uploads.ts";
 
 /** The longest time of `Forming`. */
 const FORMING_MS = 10_000;

@@ -10,9 +10,9 @@ import { isJoint, isMember } from "../raft/membership.ts";
 import type { ConfState } from "../raft/membership-types.ts";
 import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
 import type { Authority } from "./bootstrap-rules.ts";
-import { isSuperseded, supersedes } from "./generations.ts";
+import { isSuperseded, supersedes } from "./generations/generations.ts";
+import type { Uploads } from "./generations/uploads.ts";
 import { directoryOf, hasData, type State } from "./state.ts";
-import type { Uploads } from "./uploads.ts";
 
 /** What never changes in a process. */
 export interface Config {

@@ -8,16 +8,17 @@
  *
  * The last three stay, so that a request that arrives late is never answered twice.
  */
-import { Catalog, isEmpty } from "../backup/catalog.ts";
-import { newestGeneration } from "../backup/ownership.ts";
-import { onceAborted, unlessAborted } from "../base/abort.ts";
-import { toHex } from "../base/bytes.ts";
-import { ERRORS, type ErrorCode, messageOf, type Outcome, StoreError } from "../base/errors.ts";
-import { count, isObject } from "../base/validate.ts";
-import type { BackupTarget } from "../platform/backup-target.ts";
-import { sleep } from "../platform/clock.ts";
-import type { World } from "../platform/world.ts";
-import { HAS_QUORUM, refusal, withOutcome } from "./recovery.ts";
+import { Catalog, isEmpty } from "../../backup/catalog.ts";
+import { newestGeneration } from "../../backup/ownership.ts";
+import { onceAborted, unlessAborted } from "../../base/abort.ts";
+import { toHex } from "../../base/bytes.ts";
+import { ERRORS, type ErrorCode, messageOf, type Outcome, StoreError } from "../../base/errors.ts";
+import { count, isObject } from "../../base/validate.ts";
+import type { BackupTarget } from "../../platform/backup-target.ts";
+import { sleep } from "../../platform/clock.ts";
+import type { World } from "../../platform/world.ts";
+import type { Recovery, RecoveryRequest } from "../status.ts";
+import { HAS_QUORUM, refusal, withOutcome } from "./recovery-rules.ts";
 import {
   type EarlierRead,
   FRESH_MS,
@@ -26,7 +27,6 @@ import {
   stepFor,
   type TargetRequest,
 } from "./request-rules.ts";
-import type { Recovery, RecoveryRequest } from "./status.ts";
 
 export const REQUEST = "recoveries/request";
 const takenName = (id: string): string => `recoveries/${id}-taken`;
