@@ -173,7 +173,7 @@ export class Observer {
       const isLeader = id === self;
       const isConnected = isLeader || sight.isConnectedTo(id);
       const progress = isLeader ? undefined : sight.progressOf(id);
-      const round = progress && this.#follow(known, progress, isConnected, sight);
+      const round = progress && this.#updateRound(known, progress, isConnected, sight);
       if (progress?.limp !== undefined) this.#recordLimp(known, now);
       const shutdown: Shutdown = process?.report.shutdown ?? "no";
       return {
@@ -220,7 +220,7 @@ export class Observer {
     });
   }
 
-  #follow(
+  #updateRound(
     known: KnownMember,
     progress: Progress,
     isConnected: boolean,

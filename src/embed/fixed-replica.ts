@@ -1,13 +1,13 @@
 /** A replica without the autopilot: one member, for as long as the node is open. */
 
 import { badConfig } from "../base/errors.ts";
-import { Listeners, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
+import { ChangeEmitter, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
 import type { LocalMember } from "./member.ts";
 
 export function fixedReplica(member: LocalMember): LocalReplica {
-  const listeners = new Listeners();
+  const changes = new ChangeEmitter();
   let stopReason: string | undefined;
-  const notify = (): void => listeners.notify();
+  const notify = (): void => changes.notify();
   const stop = (reason = "closing"): void => {
     stopReason ??= reason;
     notify();
@@ -28,7 +28,7 @@ export function fixedReplica(member: LocalMember): LocalReplica {
     },
     server: member,
     stopped: member.stopped,
-    onChange: listeners.add,
+    onChange: changes.add,
     bootstrap: () => Promise.reject(badConfig("bootstrap() needs the autopilot")),
     recover: () => Promise.reject(badConfig("recover() needs the autopilot")),
     memberMetrics: () => member.memberMetrics(),

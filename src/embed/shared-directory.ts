@@ -12,7 +12,7 @@ import { NodeClock } from "../platform/node/clock.ts";
 import { NodeDisk } from "../platform/node/disk.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import { randomId } from "../raft-host/bootstrap/initial-state.ts";
-import { Listeners, type ReplicaState, type Stage } from "../replica/local-replica.ts";
+import { ChangeEmitter, type ReplicaState, type Stage } from "../replica/local-replica.ts";
 import { waitingState } from "../replica/readiness.ts";
 import { readReplicaFile, replicaFileOf, WANTED_INTERVAL_MS, writeWanted } from "./replica-file.ts";
 
@@ -56,10 +56,10 @@ export async function openOrWait(options: SharedDirectoryOptions): Promise<Stage
 class DirectoryWaiter implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();
   readonly #next = deferred<Stage>();
-  readonly #listeners = new Listeners();
+  readonly #changes = new ChangeEmitter();
   readonly stopped = this.#stopped.promise;
   readonly next = this.#next.promise;
-  readonly onChange = this.#listeners.add;
+  readonly onChange = this.#changes.add;
   readonly server = undefined;
   state: ReplicaState;
   readonly #options: SharedDirectoryOptions;
@@ -106,7 +106,7 @@ class DirectoryWaiter implements Stage {
   handover(): void {
     this.#handoverAt ??= this.#clock.now();
     this.state = { ...this.state, isHandedOver: true };
-    this.#listeners.notify();
+    this.#changes.notify();
   }
 
   setHasJobs(hasJobs: boolean): void {
@@ -179,7 +179,7 @@ class DirectoryWaiter implements Stage {
     const role = (clusterId ?? this.state.clusterId) === undefined ? "waiting" : "spare";
     this.state = { ...this.state, role, isReady: reason === undefined, reason, leader, voterUrls };
     if (clusterId !== undefined) this.state = { ...this.state, clusterId, members };
-    this.#listeners.notify();
+    this.#changes.notify();
   }
 
   async #takeOver(isLikely: boolean): Promise<void> {
@@ -212,7 +212,7 @@ class DirectoryWaiter implements Stage {
   #stop(error: StoreError | undefined): void {
     this.#timer?.cancel();
     this.state = { ...this.state, isReady: false, reason: error?.message ?? "closed", leader: undefined };
-    this.#listeners.notify();
+    this.#changes.notify();
     this.#stopped.resolve(error);
   }
 }

@@ -176,7 +176,7 @@ class MemberWorker {
   }
 
   /** Only an open replica gets commands. */
-  async #obey(command: Command): Promise<Recovery | undefined> {
+  async #runCommand(command: Command): Promise<Recovery | undefined> {
     if (command[0] === "recover") return this.#running!.recover!(command[1]);
     await this.#running!.bootstrap!();
     return undefined;
@@ -202,7 +202,7 @@ class MemberWorker {
         this.#running?.setHasJobs?.(message[1]);
         break;
       case "command":
-        this.#obey(message[2]).then(
+        this.#runCommand(message[2]).then(
           (result) => this.#outbox.send(["result", message[1], result, undefined]),
           (error) => this.#outbox.send(["result", message[1], undefined, plain(error)]),
         );

@@ -15,7 +15,7 @@ import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
 import { memoryLimit, processLimits } from "../platform/node/resources.ts";
-import { type CloseOptions, Listeners, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
+import { ChangeEmitter, type CloseOptions, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
 import type { Recovery, RecoveryRequest } from "../replica/status.ts";
 import { fromPlainError, PortChannels, type Send, type ToListener, toPlainError } from "../transport/port-channel.ts";
 import type { LocalMember, MemberHooks, MemberOptions } from "./member.ts";
@@ -165,8 +165,8 @@ class MemberThread implements LocalReplica {
   #metrics: Deferred<string | undefined> | undefined;
   /** The worker's fatal error, and the end of the wait for its stop. */
   #failure: { readonly error: StoreError; readonly timer: Timer } | undefined;
-  readonly #listeners = new Listeners();
-  readonly onChange = this.#listeners.add;
+  readonly #changes = new ChangeEmitter();
+  readonly onChange = this.#changes.add;
 
   constructor(file: string, plan: Plan, log: Logger, discover: Discover | undefined) {
     this.#log = log;
@@ -370,7 +370,7 @@ class MemberThread implements LocalReplica {
       this.state = { ...this.state, isReady: false, reason: this.#failure.error.message };
       this.server = undefined;
     }
-    this.#listeners.notify();
+    this.#changes.notify();
   }
 
   #stop(error: Error | undefined): void {

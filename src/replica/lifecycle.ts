@@ -32,7 +32,7 @@ import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster }
 import { type Config, type Exit, factsOf, isForming, isGathering, type ReplicaFacts, type Self } from "./facts.ts";
 import { describe, isRecovery } from "./generations/generations.ts";
 import { CALLER_LOST, Links } from "./links.ts";
-import { type CloseOptions, Listeners, type ReplicaState, type Stage } from "./local-replica.ts";
+import { ChangeEmitter, type CloseOptions, type ReplicaState, type Stage } from "./local-replica.ts";
 import { MemberHost, type Metrics } from "./member-host.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
 import { nextReadiness, type Readiness, WARN_AFTER_MS, waitingState } from "./readiness.ts";
@@ -40,7 +40,7 @@ import { cancelled, Founder } from "./recovery/founder.ts";
 import { type RecoveringReplica, recover } from "./recovery/recover.ts";
 import { objectionToBootstrap } from "./recovery/recovery-rules.ts";
 import { type RequestRole, requestRoleOf } from "./recovery/request-rules.ts";
-import { Requests } from "./recovery/requests.ts";
+import { RecoveryRequestHandler } from "./recovery/requests.ts";
 import {
   discoveryIntervalMs,
   hasPlan,
@@ -82,9 +82,9 @@ const TARGET_WAIT_MS = 2_000;
 export class Lifecycle implements Stage {
   readonly #stopped = deferred<StoreError | undefined>();
   readonly #ended = new AbortController();
-  readonly #listeners = new Listeners();
+  readonly #changes = new ChangeEmitter();
   readonly stopped: Stage["stopped"] = this.#stopped.promise;
-  readonly onChange: Stage["onChange"] = this.#listeners.add;
+  readonly onChange: Stage["onChange"] = this.#changes.add;
   state!: ReplicaState;
   server: Server | undefined;
 
@@ -98,7 +98,7 @@ export class Lifecycle implements Stage {
   #config!: Config;
   #founder!: Founder;
   #host!: MemberHost;
-  #requests: Requests | undefined;
+  #recoveryRequests: RecoveryRequestHandler | undefined;
   #discovery: Polled<void, readonly string[]> | undefined;
 
   #state: State | undefined;
@@ -194,11 +194,11 @@ export class Lifecycle implements Stage {
 
   async bootstrap(): Promise<void> {
     for (;;) {
-      const [facts, search] = this.#lookForCommand();
+      const [facts, search] = this.#factsForCommand();
       const verdict = objectionToBootstrap(facts, search);
       if (verdict?.objection !== undefined) throw badConfig(`cannot bootstrap a cluster: ${verdict.objection}`);
       const { state } = facts;
-      if (verdict !== undefined && state.kind === "waiting") return this.#obey(bootstrapping(state, facts));
+      if (verdict !== undefined && state.kind === "waiting") return this.#beginFounding(bootstrapping(state, facts));
       await this.#pause(10);
     }
   }
@@ -212,15 +212,15 @@ export class Lifecycle implements Stage {
       clock: this.#world.clock,
       founder: this.#founder,
       data: () => this.#host.data,
-      isLeaderAlive: (generation) => this.#requests!.isLeaderAlive(generation, signal),
-      look: () => {
+      isLeaderAlive: (generation) => this.#recoveryRequests!.isLeaderAlive(generation, signal),
+      currentFacts: () => {
         if (signal.aborted) throw cancelled(CALLER_LOST);
-        return this.#lookForCommand();
+        return this.#factsForCommand();
       },
       pause: (ms) => this.#pause(ms),
       found: (founding) => {
         outcome = "unknown";
-        const founded = this.#obey({ kind: "claiming", founding, from: this.#state as Claiming["from"] });
+        const founded = this.#beginFounding({ kind: "claiming", founding, from: this.#state as Claiming["from"] });
         return founded.finally(onceAborted(signal, () => this.#founder.cancel(CALLER_LOST)));
       },
       forward: (peerUrl, forwarded) => {
@@ -247,7 +247,7 @@ export class Lifecycle implements Stage {
     }
   }
 
-  #lookForCommand(): [ReplicaFacts, Search] {
+  #factsForCommand(): [ReplicaFacts, Search] {
     this.#update();
     const kind = this.#state?.kind;
     if (kind === undefined || kind === "stopping" || kind === "stopped" || this.#exit?.kind === "close") {
@@ -261,7 +261,7 @@ export class Lifecycle implements Stage {
   }
 
   /** Resolves when the member of the new generation runs. */
-  #obey(state: State): Promise<void> {
+  #beginFounding(state: State): Promise<void> {
     const { promise } = (this.#command = deferred());
     this.#enter(state);
     this.#update();
@@ -356,7 +356,7 @@ export class Lifecycle implements Stage {
     this.#tickEvery(TICK_MS);
     if (this.#exit?.kind === "close") this.#host.retry.stop();
     try {
-      let facts = this.#look();
+      let facts = this.#collectFacts();
       for (let count = 0; isResting(facts.state); count++) {
         if (count === TRANSITIONS_MAX) fail("lifecycle", `the state ${facts.state.kind} does not settle`);
         const next = nextState(facts.state, facts, this.#search);
@@ -364,9 +364,9 @@ export class Lifecycle implements Stage {
         // A leader that stops has no plan any more. But the others must hear its last one, which releases them.
         this.#report(facts);
         this.#enter(next);
-        facts = this.#look();
+        facts = this.#collectFacts();
       }
-      this.#act(facts);
+      this.#runEffects(facts);
     } catch (cause) {
       // A state with work in flight stops when that is done.
       this.#exit = immediateExit(this.#exit?.error ?? toStoreError(cause), this.#world.clock.now());
@@ -374,7 +374,7 @@ export class Lifecycle implements Stage {
     }
   }
 
-  #look(): ReplicaFacts {
+  #collectFacts(): ReplicaFacts {
     const self = this.#self;
     const { found, tried, problem, dialErrors } = this.#links;
     const reports = this.#links.takeReports();
@@ -460,10 +460,10 @@ export class Lifecycle implements Stage {
     // Old disks may return after a recovery, with a quorum. They should not serve again, not even for a moment.
     const deadline = since + TARGET_WAIT_MS;
     while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
-    this.#look();
+    this.#collectFacts();
     const restart = { kind: "restarted", since, listing: this.#founder.lastRead?.value } as const;
     await this.#host.start(state, isRestart ? restart : { kind: isFounder ? "founder" : "joined" });
-    const forming = isFounder ? { since: clock.now(), holdsClients: isGathering(this.#look()) } : undefined;
+    const forming = isFounder ? { since: clock.now(), holdsClients: isGathering(this.#collectFacts()) } : undefined;
     return { kind: "running", id, cluster, isRemoved: false, forming };
   }
 
@@ -492,7 +492,7 @@ export class Lifecycle implements Stage {
   }
 
   /** Does what the facts ask for, in any state. */
-  #act(facts: ReplicaFacts): void {
+  #runEffects(facts: ReplicaFacts): void {
     const { state, plan, member } = facts;
     const search = this.#search;
     const readiness = (this.#readiness = nextReadiness(this.#readiness, facts, search));
@@ -551,7 +551,7 @@ export class Lifecycle implements Stage {
     }
     this.state = state;
     this.server = server;
-    this.#listeners.notify();
+    this.#changes.notify();
   }
 
   // --- the directory and the peer port ---
@@ -585,11 +585,18 @@ export class Lifecycle implements Stage {
     const config = (this.#config = configOf(world, options, { instance, peerUrl, seeds }));
     const target = backup?.target;
     const requestRole = (): RequestRole => requestRoleOf(this.#facts!);
-    this.#requests =
-      target && new Requests({ ...world, name: config.name, target, requestRole, recover: this.recover.bind(this) });
-    const onPoll = (): void => this.#requests?.poll();
+    this.#recoveryRequests =
+      target &&
+      new RecoveryRequestHandler({
+        ...world,
+        name: config.name,
+        target,
+        requestRole,
+        recover: this.recover.bind(this),
+      });
+    const onPoll = (): void => this.#recoveryRequests?.poll();
     const isLeaderAlive = (generation: number, signal: AbortSignal): Promise<boolean> =>
-      this.#requests!.isLeaderAlive(generation, signal);
+      this.#recoveryRequests!.isLeaderAlive(generation, signal);
     this.#founder = new Founder({ ...world, config, claims, target, onChange: this.#wake, onPoll, isLeaderAlive });
     this.#host = new MemberHost({
       world,
@@ -613,7 +620,7 @@ export class Lifecycle implements Stage {
   /** Also after an `#open` that has failed. */
   async #release(): Promise<void> {
     this.#founder?.close();
-    this.#requests?.close();
+    this.#recoveryRequests?.close();
     const warn = (error: unknown): void => this.#world.log.warn({ error: String(error) }, "close failed");
     await this.#links.close().catch(warn);
     this.#world.clock.end();

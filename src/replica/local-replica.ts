@@ -69,7 +69,7 @@ export interface Stage extends LocalReplica {
   readonly next?: Promise<Stage>;
 }
 
-export class Listeners {
+export class ChangeEmitter {
   readonly #all = new Set<() => void>();
 
   readonly add = (listener: () => void): (() => void) => {
@@ -84,7 +84,7 @@ export class Listeners {
 
 /** One replica through all its stages. */
 export function throughStages(first: Stage): Stage {
-  const listeners = new Listeners();
+  const changes = new ChangeEmitter();
   let current: Stage;
   let handingOver: CloseOptions | undefined;
   let hasJobs = false;
@@ -92,12 +92,12 @@ export function throughStages(first: Stage): Stage {
   let stopping: { readonly error: StoreError | undefined } | undefined;
   const enter = (stage: Stage): void => {
     current = stage;
-    stage.onChange(() => current === stage && listeners.notify());
+    stage.onChange(() => current === stage && changes.notify());
     stage.setHasJobs(hasJobs);
     if (handingOver !== undefined) stage.handover(handingOver);
     if (closing !== undefined) void stage.close(closing);
     if (stopping !== undefined) stage.stopNow(stopping.error);
-    listeners.notify();
+    changes.notify();
     void stage.next?.then(enter);
   };
   enter(first);
@@ -109,7 +109,7 @@ export function throughStages(first: Stage): Stage {
       return current.server;
     },
     stopped: first.stopped,
-    onChange: listeners.add,
+    onChange: changes.add,
     bootstrap: () => current.bootstrap(),
     recover: (options) => current.recover(options),
     memberMetrics: () => current.memberMetrics(),

@@ -244,7 +244,7 @@ export class MemberHost {
     const { number: generation, isSealed } = raftHost.machine.generation;
     const cluster = identityOf(raftHost.machine, server.peerClusterId);
     const check = server.targetGuard?.rollbackCheck;
-    check?.hear(viewsOfVoters(reports, directoryOf(self.state).cluster));
+    check?.onVoterResults(viewsOfVoters(reports, directoryOf(self.state).cluster));
     const { rolledBackTo } = server;
     const mayServe = !server.isSuperseded && rolledBackTo === 0;
     const isCurrent = leader !== undefined && !isSealed && mayServe;

@@ -3169,7 +3169,7 @@ export const MUTANTS: readonly Mutant[] = [
   generation(
     "loser-founds",
     "a founder goes on although another has won",
-    { in: "Founder.#win", find: "winner.peerId === peerId && winner.id === id", replace: "true" },
+    { in: "Founder.#claimMarker", find: "winner.peerId === peerId && winner.id === id", replace: "true" },
     "cannot find each other",
   ),
   generation(
@@ -3609,7 +3609,7 @@ export const MUTANTS: readonly Mutant[] = [
   quota(
     "rejection",
     "a follower waits for a compaction that the leader has rejected",
-    { in: "EarlyCompactor.#ask", find: "this.#rejectedIn = term", replace: "void term" },
+    { in: "EarlyCompactor.#requestCompaction", find: "this.#rejectedIn = term", replace: "void term" },
     "on the leader is a guarantee",
   ),
   quota(
@@ -4322,7 +4322,7 @@ export const MUTANTS: readonly Mutant[] = [
   room(
     "failure-is-progress",
     "the end of a failed copy counts as progress",
-    { in: "Observer.#follow", find: "snapshotChunks > 0 &&", replace: "" },
+    { in: "Observer.#updateRound", find: "snapshotChunks > 0 &&", replace: "" },
     "a large copy",
   ),
   room(
@@ -4692,7 +4692,7 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "back-after-withdrawal",
     "a leader goes on with a request that its sender has withdrawn",
-    { in: "Requests.#answer", find: "echo === WITHDRAWN", replace: "false" },
+    { in: "RecoveryRequestHandler.#respond", find: "echo === WITHDRAWN", replace: "false" },
     "that the leader has taken",
     "going-back",
   ),
@@ -4773,7 +4773,11 @@ export const MUTANTS: readonly Mutant[] = [
   pilot(
     "follows-abandoned-request",
     "a leader reads an abandoned request each second, for ever",
-    { in: "Requests.#follow", find: "clock.now() - this.#changedAt < FRESH_MS", replace: "true" },
+    {
+      in: "RecoveryRequestHandler.#pollWhileChanging",
+      find: "clock.now() - this.#changedAt < FRESH_MS",
+      replace: "true",
+    },
     "leaves an idle cluster",
     "requests",
   ),
@@ -4866,7 +4870,7 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "serves-with-foreign-target",
     "a cluster starts with the target of another",
-    { in: "TargetGuard.#judge", find: "raftHost.fail(foreignTarget(ownership.why))", replace: "void 0" },
+    { in: "TargetGuard.#updateOwnership", find: "raftHost.fail(foreignTarget(ownership.why))", replace: "void 0" },
     "which responds, is refused",
   ),
   restart(
@@ -4884,13 +4888,13 @@ export const MUTANTS: readonly Mutant[] = [
   restart(
     "stops-for-taken-target",
     "a cluster stops if another has taken its target",
-    { in: "TargetGuard.#judge", find: "ownership.hasOtherToken === true", replace: "true" },
+    { in: "TargetGuard.#updateOwnership", find: "ownership.hasOtherToken === true", replace: "true" },
     "another cluster has taken",
   ),
   restart(
     "serves-with-other-token",
     "a member serves with the target of another cluster token",
-    { in: "TargetGuard.#judge", find: "ownership.hasOtherToken === true", replace: "false" },
+    { in: "TargetGuard.#updateOwnership", find: "ownership.hasOtherToken === true", replace: "false" },
     "a replica that has crashed",
   ),
   restart(
@@ -5010,7 +5014,7 @@ export const MUTANTS: readonly Mutant[] = [
   mirror(
     "takes-overdue-for-gone",
     "a lease without time left counts as gone",
-    { in: "Expiries.#ask", find: "ttl < 0 && grantedTtl === 0", replace: "ttl <= 0" },
+    { in: "Expiries.#fetchExpiries", find: "ttl < 0 && grantedTtl === 0", replace: "ttl <= 0" },
     "whose lease is overdue",
   ),
   mirror(
@@ -5449,7 +5453,7 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "keeps-stray-disk",
     "an old disk stays a voter of a healthy cluster",
-    { in: "RollbackCheck.hear", find: "isStray &&", replace: "false &&" },
+    { in: "RollbackCheck.onVoterResults", find: "isStray &&", replace: "false &&" },
     "stray disk",
   ),
   rollback(
@@ -5503,7 +5507,7 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "restart-waits",
     "the restart of one voter waits for the target",
-    { in: "RollbackCheck.hear", find: "passed > 0", replace: "false" },
+    { in: "RollbackCheck.onVoterResults", find: "passed > 0", replace: "false" },
     "neither an election",
   ),
   rollback(
@@ -5527,13 +5531,13 @@ export const MUTANTS: readonly Mutant[] = [
   rollback(
     "ignores-follower",
     "a leader without the target ignores the proof of a follower",
-    { in: "RollbackCheck.hear", find: "proved > 0", replace: "false" },
+    { in: "RollbackCheck.onVoterResults", find: "proved > 0", replace: "false" },
     "one follower",
   ),
   rollback(
     "trusts-stray-disk",
     "one old disk stops a healthy cluster",
-    { in: "RollbackCheck.hear", find: "&& this.#cannotDecide", replace: "" },
+    { in: "RollbackCheck.onVoterResults", find: "&& this.#cannotDecide", replace: "" },
     "stray disk",
   ),
   rollback(

@@ -58,7 +58,7 @@ export class Expiries {
     if (keys.length === 0) return [];
     const found = await withRetry(this.#from, options, (call) => readKeys(this.#from, keys, call));
     const leases = found.map((kv) => kv?.lease ?? NO_LEASE);
-    const expiries = await this.#ask(leases, options);
+    const expiries = await this.#fetchExpiries(leases, options);
     return found.map((kv) => kv && { kv, expiry: expiries.get(kv.lease) });
   }
 
@@ -68,7 +68,7 @@ export class Expiries {
    */
   async of(sources: readonly KeyValue[], options: RetryOptions): Promise<ReadonlyMap<KeyValue, Expiry | undefined>> {
     const leases = sources.map(({ lease }) => lease);
-    const byLease = await this.#ask(leases, options);
+    const byLease = await this.#fetchExpiries(leases, options);
     const expiries = new Map(sources.map((source) => [source, byLease.get(source.lease)]));
     const outdated = sources.filter((source) => expiries.get(source)?.isGone);
     const keys = outdated.map(({ key }) => key);
@@ -80,7 +80,7 @@ export class Expiries {
   }
 
   /** Asks the source. A lease that is gone counts as expiring now. */
-  async #ask(leases: readonly LeaseId[], options: RetryOptions): Promise<ReadonlyMap<LeaseId, Expiry>> {
+  async #fetchExpiries(leases: readonly LeaseId[], options: RetryOptions): Promise<ReadonlyMap<LeaseId, Expiry>> {
     const expiries = new Map<LeaseId, Expiry>();
     const askOne = (lease: LeaseId): Promise<void> =>
       withRetry(this.#from, options, async (call) => {
@@ -135,7 +135,7 @@ export class Expiries {
   async renewed(options: RetryOptions): Promise<readonly ExpiringCopy[]> {
     const copies = [...this.#copies.values()];
     const leases = copies.map(({ lease }) => lease);
-    const expiries = await this.#ask(leases, options);
+    const expiries = await this.#fetchExpiries(leases, options);
     const now = this.#clock.now();
     return copies.filter(({ lease, dueAt }) => expiries.get(lease)!.earliest > dueAt || dueAt <= now);
   }

@@ -260,7 +260,7 @@ export class Founder {
     this.#catalog?.requireKnownFormat();
     this.#preparing = undefined;
     this.#logUndo(founding, own);
-    await this.#win(founding, peerId);
+    await this.#claimMarker(founding, peerId);
     const won = { kind: "opening", id: command.member.id, cluster, isFounder: true } as const;
     if (sealed !== undefined) return { ...won, source: { kind: "in place", origin: originAfter(sealed, command) } };
     await commitFounding(disk);
@@ -354,7 +354,7 @@ export class Founder {
   }
 
   /** Without a target, there is nothing to win. */
-  async #win(founding: Founding, peerId: ClusterId): Promise<void> {
+  async #claimMarker(founding: Founding, peerId: ClusterId): Promise<void> {
     const { clock, config } = this.#options;
     if (this.#catalog === undefined) return;
     const { id, generation } = founding;

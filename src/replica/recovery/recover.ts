@@ -50,7 +50,7 @@ export interface RecoveringReplica {
   readonly founder: Founder;
   data(): OwnData | undefined;
   /** Throws `STOPPED` if the replica closes, and `CANCELLED` if the caller no longer waits. */
-  look(): [ReplicaFacts, Search];
+  currentFacts(): [ReplicaFacts, Search];
   /** Ends early if the replica stops. */
   pause(ms: number): Promise<unknown>;
   /** Resolves when the first member of the generation runs. */
@@ -84,7 +84,7 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
   for (;;) {
     await waitOutObjections(replica, contents);
     // Again, because the founding must begin without an await in between.
-    const [facts, search] = replica.look();
+    const [facts, search] = replica.currentFacts();
     const sources = recoverySourcesOf(facts, search, founder.withoutCorrupt(contents));
     if (isObjection(sources)) throw refusal(sources.why);
     const { name, instance, policy } = facts.config;
@@ -165,7 +165,7 @@ async function foundAt(
     mayLackWrites: isNewest && !mustSeal && mayHaveLeader(contents),
   };
   // The founding must begin without an await in between.
-  const [facts, search] = replica.look();
+  const [facts, search] = replica.currentFacts();
   const sources = mustSeal ? recoverySourcesOfLeader(facts, contents) : recoverySourcesOf(facts, search, contents);
   if (isObjection(sources)) throw refusal(sources.why);
   const { name, policy } = facts.config;
@@ -206,7 +206,7 @@ function leaderOf({ peers, view, isOver }: ReplicaFacts): Report | undefined {
 async function waitForLeaderOrLoss(replica: RecoveringReplica, contents: Contents): Promise<ReplicaFacts> {
   const { clock } = replica;
   for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
-    const [facts, search] = replica.look();
+    const [facts, search] = replica.currentFacts();
     const sources = recoverySourcesOf(facts, search, contents);
     if (isLeader(facts) || leaderOf(facts) !== undefined || !isObjection(sources)) return facts;
     if (clock.now() >= deadline)
@@ -224,7 +224,7 @@ async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<numbe
     throw refusal(`that moment is in the future. The cluster is at revision ${revision}`);
   }
   for (const deadline = clock.now() + CATCH_UP_MS; !own.backups.uploadUpTo(changedAt); await replica.pause(RETRY_MS)) {
-    if (!isLeader(replica.look()[0])) throw refusal(NEW_LEADER);
+    if (!isLeader(replica.currentFacts()[0])) throw refusal(NEW_LEADER);
     if (!own.backups.hasTarget || clock.now() >= deadline)
       throw refusal(`its last writes are in no backup (${own.backups.whyIncomplete})`);
   }
@@ -243,7 +243,7 @@ async function read(founder: Founder, generation: number | undefined): Promise<C
 async function waitOutObjections(replica: RecoveringReplica, contents: Contents | undefined): Promise<void> {
   const { clock } = replica;
   for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
-    const sources = recoverySourcesOf(...replica.look(), contents);
+    const sources = recoverySourcesOf(...replica.currentFacts(), contents);
     if (!isObjection(sources)) return;
     if (clock.now() >= deadline) throw refusal(sources.why);
   }

@@ -191,7 +191,7 @@ export interface RequestsOptions extends Pick<World, "clock" | "random" | "check
 }
 
 /** A replica's end. */
-export class Requests {
+export class RecoveryRequestHandler {
   readonly #options: RequestsOptions;
   readonly #catalog: Catalog;
   #isReading = false;
@@ -210,7 +210,7 @@ export class Requests {
   poll(): void {
     if (this.#isReading) return;
     this.#isReading = true;
-    this.#follow()
+    this.#pollWhileChanging()
       .catch(() => {})
       .finally(() => {
         this.#isReading = false;
@@ -256,7 +256,7 @@ export class Requests {
   }
 
   /** With slow listings, two polls are too far apart to show that the sender waits. So this reads on while the request changes. */
-  async #follow(): Promise<void> {
+  async #pollWhileChanging(): Promise<void> {
     const { clock } = this.#options;
     while ((await this.#read()) && clock.now() - this.#changedAt < FRESH_MS) await sleep(clock, HEARTBEAT_MS);
   }
@@ -279,7 +279,7 @@ export class Requests {
     const winner = await this.#retried(FRESH_MS, () => this.#catalog.createText(takenName(id), claim));
     this.#tried = id;
     if (winner !== claim) return false;
-    void this.#answer(id, claim, at, async (signal) => {
+    void this.#respond(id, claim, at, async (signal) => {
       if (step === "refuse") throw refusal(`${HAS_QUORUM}. To go back in time, add --to`);
       const { generation, options } = request;
       this.#options.log.info({ generation, ...options }, "carrying out a request to recover, from the backup target");
@@ -289,7 +289,7 @@ export class Requests {
   }
 
   /** Never throws. */
-  async #answer(
+  async #respond(
     id: string,
     claim: string,
     readAt: number,

@@ -205,7 +205,7 @@ export class RollbackCheck implements RaftHostObserver {
   }
 
   /** Call this with the results of the other voters that are linked. */
-  hear(voters: readonly VoterResult[]): void {
+  onVoterResults(voters: readonly VoterResult[]): void {
     const { raftHost } = this.#options;
     const passed = voters.filter(({ hasPassedRollbackCheck }) => hasPassedRollbackCheck).length;
     if (passed > 0) this.pass();

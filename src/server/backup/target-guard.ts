@@ -70,7 +70,7 @@ export class TargetGuard implements RaftHostObserver {
   }
 
   onMembersChanged(): void {
-    this.#judge();
+    this.#updateOwnership();
   }
 
   /**
@@ -140,11 +140,11 @@ export class TargetGuard implements RaftHostObserver {
 
   #accept(contents: Contents): Contents {
     this.contents = contents;
-    this.#judge();
+    this.#updateOwnership();
     return contents;
   }
 
-  #judge(): void {
+  #updateOwnership(): void {
     const { raftHost, onChange } = this.#options;
     const { clusterId: id, generation } = raftHost.machine;
     this.#hasUsedTarget ||= generation.targetId === this.#targetId;

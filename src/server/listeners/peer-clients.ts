@@ -8,7 +8,7 @@ import type { Connection } from "../../transport/network.ts";
 import { clientsOnlyMesh, type PeerClientOptions } from "../../transport/peer-client.ts";
 import type { PeerMesh } from "../../transport/peers.ts";
 import type { Service } from "../service.ts";
-import { ClientSessions } from "./websocket.ts";
+import { ClientProtocolServer } from "./websocket.ts";
 
 export interface PeerClientsOptions extends PeerClientOptions {
   /** The secret of the other processes of the directory, which a member without a peer port serves on loopback. */
@@ -23,7 +23,7 @@ export class PeerClients {
   readonly #service: Service;
   readonly #options: PeerClientsOptions;
   /** Created for the first client. */
-  #sessions: ClientSessions | undefined;
+  #sessions: ClientProtocolServer | undefined;
   #localPort: PeerMesh | undefined;
   /** The address of the port for `localSecret`. */
   localUrl: string | undefined;
@@ -51,7 +51,7 @@ export class PeerClients {
       connection.close("authentication is enabled, so the members need a cluster secret or peer certificates");
     } else {
       connection.useBudget?.(budget);
-      this.#sessions ??= new ClientSessions(service, { maxFrameBytes: maxMessageBytes });
+      this.#sessions ??= new ClientProtocolServer(service, { maxFrameBytes: maxMessageBytes });
       this.#sessions.accept(connection, identity);
     }
   }

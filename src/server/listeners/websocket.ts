@@ -156,7 +156,7 @@ const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 export const RESERVED_FDS = 72;
 
 /** Serves the client protocol on connections that a listener has accepted. */
-export class ClientSessions {
+export class ClientProtocolServer {
   readonly #service: SocketHost;
   readonly #limits: Limits;
   readonly #sessions = new Set<SocketSession>();
@@ -241,12 +241,12 @@ export class ClientSessions {
 
 export class ClientListener {
   readonly #options: ClientListenerOptions;
-  readonly #sessions: ClientSessions;
+  readonly #sessions: ClientProtocolServer;
   #listener: Listener | undefined;
 
   constructor(service: SocketHost, options: ClientListenerOptions) {
     this.#options = options;
-    this.#sessions = new ClientSessions(service, options);
+    this.#sessions = new ClientProtocolServer(service, options);
   }
 
   get connections(): number {

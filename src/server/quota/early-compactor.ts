@@ -95,7 +95,7 @@ export class EarlyCompactor {
     const half = this.#halfOf(quota);
     const old = this.#samples.findLast((sample) => this.#isOld(sample) && sample.revision < half.revision);
     const isEnough = old !== undefined && this.#freedAt(old, quota) >= (WORTHWHILE / 2) * quota.bytes;
-    this.#ask(isEnough && !this.#isOld(half) ? old : half, quota);
+    this.#requestCompaction(isEnough && !this.#isOld(half) ? old : half, quota);
   }
 
   /** The same, while a spare lacks room for the history. */
@@ -119,7 +119,7 @@ export class EarlyCompactor {
     for (const quota of this.#options.quotas) {
       if (!this.#hasTooMuchHistory(quota)) continue;
       const half = this.#halfOf(quota);
-      if (this.#isOld(half) && !this.#isBusy) this.#ask(half, quota);
+      if (this.#isOld(half) && !this.#isBusy) this.#requestCompaction(half, quota);
     }
   }
 
@@ -195,7 +195,7 @@ export class EarlyCompactor {
     this.#options.notifyWatchers();
   }
 
-  #ask(sample: Sample, quota: Quota): void {
+  #requestCompaction(sample: Sample, quota: Quota): void {
     const { raftHost, clock } = this.#options;
     const { leader, term } = raftHost.soft;
     if (leader === undefined || sample.revision <= raftHost.machine.compactRevision) return;
