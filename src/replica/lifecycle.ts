@@ -27,6 +27,7 @@ import { checkedOptions } from "../server/checked-options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import type { Server } from "../server/server.ts";
 import { probeDataDir } from "../storage/data-dir.ts";
+import { adviceOf } from "./advice.ts";
 import type { Authority } from "./bootstrap-rules.ts";
 import { finishFounding, finishRetiring, readClaims, readCluster, writeCluster } from "./directory.ts";
 import { type Config, type Exit, factsOf, isForming, isGathering, type ReplicaFacts, type Self } from "./facts.ts";
@@ -646,7 +647,7 @@ function configOf(
   options: LifecycleOptions,
   known: Pick<Config, "instance" | "peerUrl" | "seeds">,
 ): Config {
-  const { clock, random, ownCommand = "quorate", recoverCommand, recoverTargetCommand, saveCommand } = world;
+  const { clock, random } = world;
   const { name, peers, clusterToken = DEFAULT_CLUSTER_TOKEN, autopilot, secret, backup } = options;
   const { peerUrl } = known;
   const listed = autopilot.bootstrap === undefined ? peers?.map((peer) => peer.name).sort() : undefined;
@@ -654,20 +655,6 @@ function configOf(
   if (listed !== undefined) authority = { kind: "list", names: listed, list: JSON.stringify(listed) };
   else if (peerUrl === undefined) authority = { kind: "alone" };
   else if (backup !== undefined && autopilot.bootstrap === undefined) authority = { kind: "target" };
-  const run = (verb: string): string =>
-    `run \`${ownCommand} ${verb} ${peerUrl}${secret ? " --secret-file FILE" : ""}\``;
-  const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
-  const shellName = /^[\w.-]+$/.test(name) ? name : JSON.stringify(name);
-  const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
-  const recoverHere = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
-  // The backup URL needs neither the secret nor a way to the peer port.
-  const recover = recoverTargetCommand === undefined ? recoverHere : `${runOwn(recoverTargetCommand)} ${guide}`;
-  const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
-  // A platform may delete the directory of a replica that stops. So the client address comes first.
-  const save = (clientUrl: string | undefined): string | undefined =>
-    clientUrl === undefined
-      ? saveCommand && `stop this replica but keep its directory, ${runOwn(saveCommand)}`
-      : runOwn(`quorate snapshot save FILE --endpoints ${clientUrl}`);
   return {
     ...known,
     name,
@@ -688,14 +675,7 @@ function configOf(
     closeTimeoutMs: autopilot.closeTimeoutMs ?? AUTOPILOT_DEFAULTS.closeTimeoutMs,
     hasBackup: backup !== undefined,
     backupIntervalMs: backup?.intervalMs ?? BACKUP_DEFAULTS.intervalMs,
-    advice: {
-      bootstrap: run("bootstrap"),
-      recover,
-      recoverHere,
-      unseal: recoverCommand === undefined ? recoverHere : offline,
-      save,
-      restore: runOwn(`quorate snapshot restore FILE --data-dir NEW_DIR --name ${shellName}`),
-    },
+    advice: adviceOf(world, name, peerUrl, Boolean(secret)),
     drawId: () => memberId(randomId(random)),
   };
 }

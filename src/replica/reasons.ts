@@ -9,7 +9,7 @@ import { hasOtherToken, newestGeneration, OTHER_TOKEN, OWN_TARGET, ownershipOf }
 import { formatId } from "../base/ids.ts";
 import { isVoter } from "../raft/membership.ts";
 import { waitingForTarget } from "../server/backup/target-guard.ts";
-import { rolledBackAdvice } from "../state-machine/state-machine.ts";
+import { rolledBackAdvice } from "../state-machine/generation-errors.ts";
 import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";

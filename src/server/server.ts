@@ -29,7 +29,7 @@ import { type OpenedMember, type OwnedWorld, openMember } from "../raft-host/dat
 import type { RaftHostObserver } from "../raft-host/observer.ts";
 import type { RaftHostWorld } from "../raft-host/options.ts";
 import { RaftHost, toStoreError } from "../raft-host/raft-host.ts";
-import { rolledBackError } from "../state-machine/state-machine.ts";
+import { rolledBackError } from "../state-machine/generation-errors.ts";
 import { MemoryBudget } from "../transport/memory-budget.ts";
 import { SharedWindow } from "../transport/shared-window.ts";
 import { Authenticator } from "./auth/authenticator.ts";

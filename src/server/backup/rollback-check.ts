@@ -15,7 +15,7 @@ import { majority } from "../../raft/quorum.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { stateHashOfSnapshot } from "../../raft-host/snapshot/head.ts";
-import { rolledBackAdvice, rolledBackError } from "../../state-machine/state-machine.ts";
+import { rolledBackAdvice, rolledBackError } from "../../state-machine/generation-errors.ts";
 import { RetriedTask } from "./retried-task.ts";
 import { TermHistoryFile } from "./term-history-file.ts";
 

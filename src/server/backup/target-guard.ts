@@ -13,7 +13,7 @@ import { detach, sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import { DEFAULT_CLUSTER_TOKEN, type RaftHostWorld } from "../../raft-host/options.ts";
-import { rolledBackError } from "../../state-machine/state-machine.ts";
+import { rolledBackError } from "../../state-machine/generation-errors.ts";
 import { probeDataDir } from "../../storage/data-dir.ts";
 import { RollbackCheck, type RollbackCheckOptions } from "./rollback-check.ts";
 

@@ -9,7 +9,7 @@ import { recoverThroughTarget } from "../../../src/replica/recovery/requests.ts"
 import type { RecoveryRequest } from "../../../src/replica/status.ts";
 import { INCONCLUSIVE } from "../../../src/server/backup/rollback-check.ts";
 import { TERM_HISTORY } from "../../../src/server/backup/term-history-file.ts";
-import { ROLLED_BACK, rolledBackAdvice } from "../../../src/state-machine/state-machine.ts";
+import { ROLLED_BACK, rolledBackAdvice } from "../../../src/state-machine/generation-errors.ts";
 import { writeTextFile } from "../../../src/storage/text-file.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { temporaryDir } from "../../support/directory.ts";

@@ -1,7 +1,7 @@
 /** The last fault of a churn run: the platform restores the disks of all replicas to an earlier moment (decision 70). */
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
-import { ROLLED_BACK } from "../../../../src/state-machine/state-machine.ts";
+import { ROLLED_BACK } from "../../../../src/state-machine/generation-errors.ts";
 import { backupsOf } from "../../../support/backup-scenario.ts";
 import type { Fleet } from "./fleet.ts";
 

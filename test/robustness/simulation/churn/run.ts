@@ -7,7 +7,7 @@ import { randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import type { Logger } from "../../../../src/platform/log.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
-import { ROLLED_BACK } from "../../../../src/state-machine/state-machine.ts";
+import { ROLLED_BACK } from "../../../../src/state-machine/generation-errors.ts";
 import { checkLinearizability } from "../../../../src/testing/checkers/linearizability.ts";
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
 import { History } from "../../../../src/testing/history.ts";

@@ -1,0 +1,34 @@
+/** The commands that a replica's status and errors tell an operator to run. */
+import type { RaftHostWorld } from "../raft-host/options.ts";
+import type { Config } from "./facts.ts";
+
+export function adviceOf(
+  world: RaftHostWorld,
+  name: string,
+  peerUrl: string | undefined,
+  hasSecret: boolean,
+): Config["advice"] {
+  const { ownCommand = "quorate", recoverCommand, recoverTargetCommand, saveCommand } = world;
+  const run = (verb: string): string =>
+    `run \`${ownCommand} ${verb} ${peerUrl}${hasSecret ? " --secret-file FILE" : ""}\``;
+  const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
+  const shellName = /^[\w.-]+$/.test(name) ? name : JSON.stringify(name);
+  const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
+  const recoverHere = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
+  // The backup URL needs neither the secret nor a way to the peer port.
+  const recover = recoverTargetCommand === undefined ? recoverHere : `${runOwn(recoverTargetCommand)} ${guide}`;
+  const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
+  // A platform may delete the directory of a replica that stops. So the client address comes first.
+  const save = (clientUrl: string | undefined): string | undefined =>
+    clientUrl === undefined
+      ? saveCommand && `stop this replica but keep its directory, ${runOwn(saveCommand)}`
+      : runOwn(`quorate snapshot save FILE --endpoints ${clientUrl}`);
+  return {
+    bootstrap: run("bootstrap"),
+    recover,
+    recoverHere,
+    unseal: recoverCommand === undefined ? recoverHere : offline,
+    save,
+    restore: runOwn(`quorate snapshot restore FILE --data-dir NEW_DIR --name ${shellName}`),
+  };
+}
