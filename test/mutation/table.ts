@@ -2299,7 +2299,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     id: "d-log",
     what: "LevelDB gets a log that it cannot read",
-    edits: [{ in: "NodeDisk.openDatabase", find: "await requireReadableLogs(directory);", replace: ";" }],
+    edits: [{ in: "openVerified", find: "await requireReadableLogs(directory);", replace: ";" }],
     probe: { kind: "rule", file: "test/unit/platform/node-disk.test.ts", name: "log cannot be read" },
   },
   {

@@ -3,7 +3,7 @@ import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
-import { LevelDbLog } from "../../../src/platform/node/leveldb-log.ts";
+import { LevelDbLog } from "../../../src/platform/node/leveldb/log.ts";
 import { recordKey } from "../../../src/storage/wal-record.ts";
 import { temporaryDir } from "../../support/directory.ts";
 

@@ -2,7 +2,7 @@
 import { createRequire } from "node:module";
 import { ClassicLevel } from "classic-level";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { withBriefSnapshot } from "../../../src/platform/node/leveldb-snapshot.ts";
+import { withBriefSnapshot } from "../../../src/platform/node/leveldb/snapshot.ts";
 import { temporaryDir } from "../../support/directory.ts";
 
 const OLD = "x".repeat(100_000);

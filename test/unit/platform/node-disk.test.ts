@@ -7,7 +7,8 @@ import { fileURLToPath } from "node:url";
 import { beforeEach, describe, expect, test } from "vitest";
 import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { isTrustedFileSystem, NodeDisk } from "../../../src/platform/node/disk.ts";
+import { NodeDisk } from "../../../src/platform/node/disk.ts";
+import { isTrustedFileSystem } from "../../../src/platform/node/leveldb/directory.ts";
 import { temporaryDir } from "../../support/directory.ts";
 
 let root: string;

@@ -5,8 +5,8 @@
  * caller must check the bytes against its own checksum.
  */
 import { closeSync, openSync, readSync } from "node:fs";
-import { EMPTY, get32 } from "../../base/bytes.ts";
-import type { DatabaseLog } from "../disk.ts";
+import { EMPTY, get32 } from "../../../base/bytes.ts";
+import type { DatabaseLog } from "../../disk.ts";
 
 const BLOCK_BYTES = 32_768;
 const FRAGMENT_HEADER_BYTES = 7;

@@ -3,13 +3,13 @@
  * allocates two buffers for each record, which was half of a start with many leases (docs/internals/decisions/0079).
  * The format is in LevelDB's doc/table_format.md.
  *
- * Like that iterator, it does not verify the blocks. The open has done so, or the scrub will (leveldb-tables.ts).
+ * Like that iterator, it does not verify the blocks. The open has done so, or the scrub will (leveldb/tables.ts).
  */
 import { open } from "node:fs/promises";
 import { join } from "node:path";
-import { compareBytes, copyBytes, EMPTY, equalBytes } from "../../base/bytes.ts";
-import { shortLivedTuple } from "../../base/tuple.ts";
-import { entriesOf, KEY_SUFFIX_BYTES, readBlocks, readIndex, SliceReader, type Table } from "./leveldb-tables.ts";
+import { compareBytes, copyBytes, EMPTY, equalBytes } from "../../../base/bytes.ts";
+import { shortLivedTuple } from "../../../base/tuple.ts";
+import { entriesOf, KEY_SUFFIX_BYTES, readBlocks, readIndex, SliceReader, type Table } from "./tables.ts";
 
 /** The type of an entry that is no deletion. */
 const PUT = 1;

@@ -6,10 +6,10 @@
  */
 import { type FileHandle, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { compareBytes } from "../../base/bytes.ts";
-import { crc32c } from "../../base/crc32c.ts";
-import type { KeyRange } from "../disk.ts";
-import { isOutOfDescriptors } from "./fd-limit.ts";
+import { compareBytes } from "../../../base/bytes.ts";
+import { crc32c } from "../../../base/crc32c.ts";
+import type { KeyRange } from "../../disk.ts";
+import { isOutOfDescriptors } from "../fd-limit.ts";
 
 const LOG_BLOCK_BYTES = 32_768;
 const LOG_HEADER_BYTES = 7;

@@ -3,8 +3,8 @@
  * can split the versions of a key between two tables, and an old version then comes back. An iterator needs no
  * snapshot once it exists, because it keeps its own tables and memtables.
  */
-import { EMPTY } from "../../base/bytes.ts";
-import type { DatabaseIterator } from "../disk.ts";
+import { EMPTY } from "../../../base/bytes.ts";
+import type { DatabaseIterator } from "../../disk.ts";
 
 export interface SeekableIterator extends DatabaseIterator {
   /** Continues with the first key from this one on, also after the end. Not during a read. */
