@@ -176,10 +176,12 @@ describe("a leader that limps", () => {
   test("transfers if its event loop is busy too", async () => {
     const rig = await started(20, THREE);
     const leader = rig.replicas.leader!;
-    keepBusy(rig, () => leader, 500, 1);
+    keepBusy(rig, () => leader, 500, 3);
+    // The followers respond only during the leader's next block, so the commit seems slow.
+    for (const host of followersOf(rig)) setSyncMs(rig, host, 10);
     await rig.world.runFor(600);
     rig.world.host(leader).disk.stall(true);
-    keepWriting(rig, leader);
+    keepWriting(rig, followersOf(rig)[0]!);
     await rig.until(() => transfersOf(rig).length === 1, 6_000);
   });
 
