@@ -9,12 +9,14 @@ import { TXN_DEPTH_MAX } from "../protocol/msgpack.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import { strippedKey } from "./prefix.ts";
 
-const lockPrefixes = new WeakMap<Compare, Uint8Array>();
+/** By the key of the fence, so that a copy of the condition is a fence too. */
+const lockPrefixes = new WeakMap<Uint8Array, Uint8Array>();
 
 /** Marks a condition as the fence of a lock in the namespace `prefix`. */
 export function fenceIn(prefix: Uint8Array, condition: Compare): Compare {
-  lockPrefixes.set(condition, prefix);
-  return condition;
+  const key = new Uint8Array(condition.key);
+  lockPrefixes.set(key, prefix);
+  return { ...condition, key };
 }
 
 /** Makes the keys of all fences relative to the namespace `prefix`. Throws `INVALID_REQUEST` if one is outside it. */
@@ -31,7 +33,7 @@ export function resolveFences(prefix: Uint8Array, txn: TxnRequest, depth = 0): T
 }
 
 function resolveFence(prefix: Uint8Array, condition: Compare): Compare {
-  const lockPrefix = lockPrefixes.get(condition);
+  const lockPrefix = lockPrefixes.get(condition.key);
   if (lockPrefix === undefined || equalBytes(lockPrefix, prefix)) return condition;
   const fullKey = concatBytes([lockPrefix, condition.key]);
   const key = strippedKey(prefix, fullKey);

@@ -217,9 +217,11 @@ export class Txn<
   async commit(
     options: RequestOptions = {},
   ): Promise<TxnResponse<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
-    check(CALL_OPTIONS, options);
+    // Other properties stay allowed: plain JavaScript may pass the handle of a lock, for its signal.
+    const call = { signal: options?.signal ?? undefined, timeoutMs: options?.timeoutMs };
+    check(CALL_OPTIONS, call);
     const { compares = [], success = [], failure = [] } = this.#parts;
-    const { header, result } = await this.#commit(txnRequest(compares, success, failure), options);
+    const { header, result } = await this.#commit(txnRequest(compares, success, failure), call);
     return printable({ header, ...(txnResult(result) as TxnOpResult<S, F> & { readonly succeeded: true }) });
   }
 }

@@ -154,7 +154,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
 
   /**
    * The watcher has seen all changes of its keys up to this revision, also deletes and invalid values. It never falls. To
-   * read your own write, wait until this reaches the write's `revision`. Do not wait for a write that has changed none of
+   * read your own write, poll until this reaches the write's `revision`. Do not wait for a write that has changed none of
    * the watched keys, such as the delete of a missing key.
    */
   get seenRevision(): Revision {
@@ -167,11 +167,13 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    * or close the watcher. If `signal` aborts or the client closes, the iteration rejects with `CANCELLED`.
    */
   updates(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<ConfigUpdate<T>> {
-    check(SIGNAL_OPTION, options);
+    const { signal, timeoutMs }: RequestOptions = options ?? {};
+    check(SIGNAL_OPTION, { signal });
+    if (timeoutMs !== undefined) this.#client.host.warnOnce("updates() ignores timeoutMs", "updates");
     const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));
     for (const update of [...this.#states.values()].flat()) reader.notify(update);
     if (this.#end === undefined) this.#readers.add(reader);
-    reader.cancelOn(options.signal);
+    reader.cancelOn(signal);
     if (this.#end !== undefined) reader.end(this.#end.error);
     return reader;
   }

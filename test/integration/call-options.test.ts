@@ -67,7 +67,18 @@ test("the signal of updates() ends only its own iteration, and a timeout is reje
   expect(await stopped.next()).toMatchObject({ done: true });
   await other.return?.();
   expect(getEventListeners(live.signal, "abort")).toEqual([]);
-  expect(() => config.updates({ timeoutMs: 1 } as never)).toThrow("unknown option timeoutMs");
+  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warn.mockRestore());
+  config.updates({ timeoutMs: 1 } as never);
+  expect(warn.mock.calls.join()).toContain("updates() ignores timeoutMs");
+});
+
+test("commit() takes the signal of a lock's handle, and ignores its other properties", async () => {
+  const client = (await openNode()).client();
+  const lock = await acquireLock(client, "locks/a");
+  await expect(client.txn().commit(lock)).resolves.toMatchObject({ succeeded: true });
+  await lock.release();
+  await expect(client.txn().commit(lock)).rejects.toMatchObject({ code: "CANCELLED" });
 });
 
 test("a call without options warns of them, and goes on", async () => {

@@ -30,7 +30,7 @@ describe.each(Object.entries(FENCES))("the fence of %s", (_, acquire) => {
   test("works in each namespace that contains its key", async () => {
     const { client } = await member();
     const fence = await acquire(client.namespace("app/"));
-    const nested = op.txn(fence);
+    const nested = op.txn(fence.map((condition) => ({ ...condition })));
     const expectEverywhere = async (succeeded: boolean): Promise<void> => {
       for (const view of [client, client.namespace("app/"), client.namespace("app/").namespace("locks/")]) {
         const response = await view.txn().if(fence).then(nested).else(nested).commit();
