@@ -59,7 +59,12 @@ export const forNode = (commit) => ({
 const forBrowsers = (input, output, define = { BROWSER_BUILD: "true" }) => ({
   input: at(input),
   platform: "browser",
-  resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts") } },
+  resolve: {
+    alias: {
+      "msgpackr/pack": at("src/protocol/small-packr.ts"),
+      "../base/number-map.ts": at("src/base/small-number-map.ts"),
+    },
+  },
   transform: { target: "es2022", define },
   output: { minify: true, comments: false, ...output },
 });

@@ -289,7 +289,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   /** @internal */
   protected override handleNow(request: RangeRequest, options: RequestOptions): Response<RangeResult> | undefined {
-    if (request.serializable !== true || this.#closed) return undefined;
+    if (IS_BROWSER_BUILD || request.serializable !== true || this.#closed) return undefined;
     const channel = this.#route.channelFor(request);
     if (channel?.handleNow === undefined) return undefined;
     this.#startCall(options);
@@ -493,7 +493,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
     const startedAt = this.#startCall(options);
     const tracer = this.#listener?.tracer;
-    if (tracer?.isActive !== true) return this.#admit(request, startedAt, options, priority, undefined);
+    // Only Node.js has a tracer.
+    if (IS_BROWSER_BUILD || tracer?.isActive !== true)
+      return this.#admit(request, startedAt, options, priority, undefined);
     const trace = traceOf(request);
     return tracer
       .trace(trace, () => this.#admit(request, startedAt, options, priority, trace))
@@ -639,7 +641,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       }
     };
     const tracer = this.#listener?.tracer;
-    return tracer?.isActive === true ? tracer.trace(trace, send) : send();
+    return !IS_BROWSER_BUILD && tracer?.isActive === true ? tracer.trace(trace, send) : send();
   }
 
   /** Throws if the client is closed or the signal has aborted. Otherwise returns the call's start time. */

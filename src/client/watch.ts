@@ -206,7 +206,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       this.#finish(new StoreError("CANCELLED", { cause: signal?.reason }), true),
     );
     this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
-    this.#account = host.unreadEvents?.open({ drop: () => this.#drop(), resume: () => this.#reopen() });
+    if (!IS_BROWSER_BUILD) {
+      this.#account = host.unreadEvents?.open({ drop: () => this.#drop(), resume: () => this.#reopen() });
+    }
     this.#open();
   }
 

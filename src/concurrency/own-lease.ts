@@ -3,7 +3,9 @@
  * takes two writes (docs/internals/decisions/0044). One grants the lease and enters the queues. The other revokes the
  * lease, which deletes the keys.
  */
+
 import type { Abortable } from "../base/abort.ts";
+import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { get32 } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import { type LeaseId, leaseId, type Revision } from "../base/ids.ts";
@@ -172,7 +174,8 @@ class OwnLeaseWaiter extends Waiter {
           this.#mayExist = true;
           return { header, sentAt, token: result.revision, holds: [result.isAlone], grantedTtl: result.ttl };
         } catch (error) {
-          if (!isUnsupported(forCaller(error, "rejected"))) throw error;
+          // A browser cannot connect to etcd, so it needs no fallback, here or in the release.
+          if (IS_BROWSER_BUILD || !isUnsupported(forCaller(error, "rejected"))) throw error;
           this.#mayExist = !isUnsupported(error);
         }
       }
@@ -286,13 +289,13 @@ export class OwnLeaseHolder extends Holder {
     const wereRemoved = (): boolean => wasHeld && (isUncertain || client.host.clock.now() >= session.expiresAt);
     const run = async (): Promise<boolean> => {
       try {
-        if (!client.host.isFallingBack()) {
+        if (IS_BROWSER_BUILD || !client.host.isFallingBack()) {
           const matched = await revoke(token);
           return matched === undefined ? wereRemoved() : matched === queueKeys.length;
         }
       } catch (error) {
         // `isUncertain` covers the earlier attempts.
-        if (!isUnsupported(forCaller(error, "rejected"))) throw error;
+        if (IS_BROWSER_BUILD || !isUnsupported(forCaller(error, "rejected"))) throw error;
       }
       try {
         // Keys that exist now have existed all the time.

@@ -60,7 +60,7 @@ export class PendingCalls<More> extends NumberMap<PendingCall<More>> {
     this.#deadlines = new DeadlineTimer(options.clock, (now) => {
       this.giveUpAll("TIMEOUT", {}, ({ deadline }) => deadline <= now);
       this.trim();
-      return this.values().reduce((next, { deadline }) => Math.min(next, deadline), Infinity);
+      return [...this.values()].reduce((next, { deadline }) => Math.min(next, deadline), Infinity);
     });
   }
 
@@ -124,7 +124,7 @@ export class PendingCalls<More> extends NumberMap<PendingCall<More>> {
 
   /** The oldest call fails first, because callers may retry a call as soon as it fails. */
   giveUpAll(code: ErrorCode, more: StoreErrorOptions, which: (call: PendingCall<More>) => boolean = () => true): void {
-    const calls = this.values().filter(which);
+    const calls = [...this.values()].filter(which);
     for (const call of calls.sort((a, b) => a.number - b.number)) this.giveUp(call, code, more);
   }
 
