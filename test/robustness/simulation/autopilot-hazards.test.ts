@@ -1,5 +1,5 @@
 /**
- * The hazards of automatic membership, by number. The mutants "pilot-*" in test/mutation/table.ts break the rule that
+ * The hazards of automatic membership, by number. The mutants "pilot-*" in test/mutation/mutants/ break the rule that
  * protects against each.
  */
 import { describe, expect, test } from "vitest";

@@ -1,0 +1,137 @@
+import type { Edit } from "../../support/mutate.ts";
+import type { Mutant } from "../mutant.ts";
+
+/** Breaks a rule of `quorate mirror`. */
+const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `mirror-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/integration/mirror.test.ts", name },
+});
+
+export const CLI_MUTANTS: readonly Mutant[] = [
+  {
+    id: "cli-takes-any-response",
+    what: "a command takes one member's response for that of a dead member with the same client URL",
+    edits: [{ in: "probeMembers", find: "status.header.memberId === member.id", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/cli/member-probes.test.ts", name: "is not taken for" },
+  },
+  mirror(
+    "drops-ttl",
+    "a copy never expires",
+    { in: "MirrorWriter.flush", find: "expiries.get(source)?.ttl", replace: "undefined" },
+    "is copied with its remaining TTL",
+  ),
+  mirror(
+    "once-takes-replaced-for-expired",
+    "a copy of some keys gives a key in use a few seconds",
+    { in: "Replication.#copyLatest", find: "expiry?.isGone === true", replace: "false" },
+    "gives each key the TTL of its value",
+  ),
+  mirror(
+    "takes-replaced-for-expired",
+    "the copy of a key in use expires before the watch reports its next value",
+    { in: "Expiries.of", find: "expiries.set(source, latest.expiry);", replace: "{}" },
+    "gets the TTL of its next lease",
+  ),
+  mirror(
+    "takes-overdue-for-gone",
+    "a lease without time left counts as gone",
+    { in: "Expiries.#fetchExpiries", find: "ttl < 0 && grantedTtl === 0", replace: "ttl <= 0" },
+    "whose lease is overdue",
+  ),
+  mirror(
+    "never-extends",
+    "the copy of a renewed key expires",
+    { in: "Replication.#extendDue", find: "!this.#expiries.isDue", replace: "true" },
+    "is extended before",
+  ),
+  mirror(
+    "misses-last-renewal",
+    "a copy expires early after the mirror has stopped",
+    { in: "Expiries.renewed", find: "expiries.get(lease)!.earliest > dueAt", replace: "false" },
+    "is extended when the mirror stops",
+  ),
+  mirror(
+    "replaces-lock",
+    "a sync deletes the key of a held lock",
+    { in: "Replication.sync", find: "if (isQueueKey(to)) continue;", replace: "" },
+    "is neither copied nor deleted",
+  ),
+  mirror(
+    "deletes-lock",
+    "a delete event deletes the key of a held lock",
+    {
+      in: "MirrorWriter.#withLeases",
+      find: "endsWithLease({ key, lease }) ? []",
+      replace: "true ? { ...write, lease }",
+    },
+    "events of a plain key",
+  ),
+  mirror(
+    "frees-held-key",
+    "the mirror takes every key with a lease for a copy",
+    { in: "MirrorWriter.#withLeases", find: "isDedicated(lease, dedicatedPrefix(key))", replace: "true" },
+    "stops a sync",
+  ),
+  mirror(
+    "unguarded",
+    "the mirror changes a key that got its lease during the run",
+    { in: "MirrorWriter.#commit", find: ", ...this.#guardsOf(guarded)", replace: "" },
+    "stops the mirror at a put",
+  ),
+  mirror(
+    "unguarded-when-full",
+    "a full transaction changes a held key",
+    { in: "MirrorWriter.#sendAlone", find: "this.#send(guards, ops, call)", replace: "this.#send([], ops, call)" },
+    "stops the mirror at a transaction",
+  ),
+  mirror(
+    "unguarded-when-large",
+    "the largest value overwrites a held key",
+    { in: "MirrorWriter.#sendAlone", find: "await this.#withLeases(writes, call)", replace: "writes" },
+    "stops the mirror at a value",
+  ),
+  mirror(
+    "drops-guarded-write",
+    "a transaction whose condition has failed counts as written",
+    { in: "MirrorWriter.#commit", find: "marker === this.#markerRevision", replace: "false" },
+    "is copied with its remaining TTL",
+  ),
+  mirror(
+    "ignores-inside-marker",
+    "two mirrors of a prefix write at once if their users have different permissions",
+    { in: "MirrorWriter.#markerConditions", find: "this.#isMarkerOutside", replace: "false" },
+    "a batch that was collected earlier",
+  ),
+  mirror(
+    "copies-marker",
+    "the watch copies the marker of another mirror",
+    { in: "isLeftOut", find: " || isMarker(kv)", replace: "" },
+    "of another prefix is not copied",
+  ),
+  mirror(
+    "drops-data-named-marker",
+    "data whose name looks like a marker's is not copied",
+    { in: "isMarker", find: " || kv.lease === NO_LEASE || kv.value.length > 0", replace: "" },
+    "of another prefix is not copied",
+  ),
+  mirror(
+    "once-deletes",
+    "a copy of some keys deletes the newer ones",
+    { in: "Replication.sync", find: "to === undefined || isOnce", replace: "to === undefined" },
+    "deletes nothing",
+  ),
+  mirror(
+    "overwrites-leased",
+    "a copy of some keys overwrites a key that has just got a lease",
+    { in: "MirrorWriter.flush", find: "this.#options.skipsLeased", replace: "false" },
+    "gets its lease after",
+  ),
+  mirror(
+    "splits-transaction",
+    "a transaction arrives in parts",
+    { in: "byRevision", find: "last?.[0]?.kv.modRevision === event.kv.modRevision", replace: "last?.length === 0" },
+    "arrives whole if many wait",
+  ),
+];

@@ -1,0 +1,140 @@
+import { CRASHES, LEASE, LEASES_QUIET, type Mutant, PARTED, recovered, sim } from "../mutant.ts";
+
+const LEASES = sim(10, { seconds: 25, workload: "leases", faults: PARTED });
+const LEASES_CRASH = sim(8, { seconds: 25, workload: "leases", faults: CRASHES });
+
+export const LEASE_MUTANTS: readonly Mutant[] = [
+  {
+    id: "l-short-renewal",
+    what: "a renewal gives less than the TTL",
+    edits: [{ in: "Expiry.renew", find: "lease.grantedTtl * 1000", replace: "lease.grantedTtl * 600" }],
+    probe: LEASES_QUIET,
+  },
+  {
+    id: "l-short-inheritance",
+    what: "a new leader gives the leases it finds only a part of their TTL",
+    edits: [{ in: "Expiry.deadlineOf", find: "lease.grantedTtl * 1000", replace: "lease.grantedTtl * 300 - 1000" }],
+    probe: LEASES,
+  },
+  {
+    id: "l-stale-handle",
+    what: "the handle of a revoked lease shows the next lease in its slot",
+    edits: [{ in: "Lease.exists", find: "=== this.serial", replace: "!== NO_SERIAL" }],
+    probe: { kind: "rule", file: "test/unit/lease/lessor.test.ts", name: "notices the revoke of its lease" },
+  },
+  {
+    id: "l-stale-timer",
+    what: "the next lease in a slot inherits the pending revoke of the last one",
+    edits: [{ in: "Expiry.revoked", find: "this.#revoking.delete(slot);", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "makes keep-alives wait until it is applied" },
+  },
+  {
+    id: "l-attachments-lost",
+    catalogue: ["B50"],
+    what: "a restarted member has forgotten which keys belong to which lease",
+    edits: [{ in: "LessorLoader.finishInSlices", find: "this.#attach(block, ids);", replace: "" }],
+    probe: LEASES_CRASH,
+  },
+  {
+    id: "l-renewed-too-late",
+    what: "a keep-alive renews a lease whose revoke is already proposed",
+    edits: [{ in: "Expiry.renew", find: 'return "revoking";', replace: "this.revokeRejected(lease, now);" }],
+    probe: LEASE,
+  },
+  {
+    id: "l-checkpoint-stays",
+    what: "a new leader counts from a checkpoint that is older than the last renewal",
+    edits: [{ in: "Expiry.renew", find: "this.#checkpointing?.has(lease.id) === true", replace: "false" }],
+    probe: LEASE,
+  },
+  {
+    id: "l-clock-charges-renewal",
+    what: "a renewal between two entries leaves the checkpoint, which the lease clock then shortens",
+    edits: [{ in: "Expiry.renew", find: "lease.expiresAt !== NO_CHECKPOINT", replace: "false" }],
+    probe: { kind: "small", cases: ["leases/clock"] },
+  },
+  {
+    id: "l-inherits-checkpoint",
+    what: "a lease gets the checkpoint of an earlier lease with its id",
+    edits: [{ in: "Lessor.checkpoint", find: "this.lookupGrant(grant)", replace: "this.lookup(grant.id)" }],
+    probe: { kind: "small", cases: ["leases/grant-again-election"] },
+  },
+  {
+    id: "l-serial-wraps-to-none",
+    what: "a lease gets the serial number of a free slot",
+    edits: [
+      { in: "Lessor.grant", find: "(this.#lastSerial % SERIAL_MAX) + 1", replace: "(this.#lastSerial + 1) >>> 0" },
+    ],
+    probe: { kind: "rule", file: "test/unit/lease/lessor.test.ts", name: "serial numbers wrap" },
+  },
+  {
+    id: "l-negative-ttl",
+    what: "a lease that a keep-alive still renews reports a negative TTL",
+    edits: [{ in: "Expiry.timeToLive", find: "Math.max(0,", replace: "Math.max(-Infinity," }],
+    probe: { kind: "rule", file: "test/unit/server/lease-expiry.test.ts", name: "an overdue lease has a TTL of 0" },
+  },
+  {
+    id: "l-clock-adds-up",
+    what: "the times of entries add up, so the same time is charged twice",
+    edits: [{ in: "Lessor.advanceClock", find: "this.#clock = clock;", replace: "this.#clock += clock;" }],
+    probe: { kind: "small", cases: ["leases/clock-pause"] },
+  },
+  {
+    id: "l-clock-entries-queue",
+    what: "entries queue up in a pause, and a renewal overlooks the checkpoints of the first",
+    edits: [{ in: "Expiry.checkpointsDue", find: "this.#checkpointing !== undefined", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "wait for the entry in flight" },
+  },
+  {
+    id: "l-clock-first-entry",
+    what: "the first entry of a new leader charges an interval more than it has led",
+    edits: [
+      {
+        in: "Expiry.checkpointsDue",
+        find: "this.#secondsUntil(at)",
+        replace: "this.#secondsUntil(at + this.#checkpointIntervalMs)",
+      },
+    ],
+    probe: { kind: "small", cases: ["leases/clock-leaders"] },
+  },
+  {
+    id: "l-clock-lazy-timer",
+    what: "a timer that starts late is charged for the time since the election twice",
+    edits: [{ in: "Expiry.deadlineOf", find: "this.#promotedClock", replace: "this.#lessor.clock" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "is not charged twice" },
+  },
+  {
+    id: "l-clock-rounds-up",
+    what: "the lease clock is ahead of the time that has passed",
+    edits: [{ in: "Expiry.checkpointsDue", find: "Math.floor", replace: "Math.ceil" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "round the lease clock down" },
+  },
+  {
+    id: "l-clock-no-minimum",
+    what: "a new leader gives a lease less than five minutes",
+    edits: [{ in: "Expiry.deadlineOf", find: "* 1000, this.#checkpointIntervalMs)", replace: "* 1000, 0)" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "gets five minutes" },
+  },
+  {
+    id: "l-clock-never-idle",
+    what: "the lease clock advances although no lease has a checkpoint",
+    edits: [{ in: "Expiry.#isClockDue", find: ".expiresAt !== NO_CHECKPOINT", replace: ".exists" }],
+    probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "leave the store idle" },
+  },
+  {
+    id: "l-nobody-counts",
+    what: "a new leader starts no timer for the leases that it finds",
+    edits: [{ in: "Expiry.adopt", find: "this.deadlineOf(lease)", replace: "void lease" }],
+    probe: LEASE,
+  },
+  recovered(
+    "forgets-old-leases",
+    "a lease from before a recovery can be renewed again after a restart",
+    {
+      in: "LessorLoader.lease",
+      find: "addUnlinked(id), record);",
+      replace: "addUnlinked(id), { ...record, isRenewable: true });",
+    },
+    "stays lost over a clean restart",
+  ),
+];
