@@ -16,7 +16,7 @@ import { badConfig, type Outcome, StoreError } from "../base/errors.ts";
 import { clusterId, formatId, memberId } from "../base/ids.ts";
 import { check } from "../base/validate.ts";
 import { OwnedClock, sleep, type Timer } from "../platform/clock.ts";
-import type { DiskLock } from "../platform/disk.ts";
+import { type DiskLock, isDescriptorShortage } from "../platform/disk.ts";
 import { NOT_READY, SECOND_CLUSTER } from "../platform/log.ts";
 import { randomId } from "../raft-host/bootstrap/initial-state.ts";
 import type { OwnedWorld } from "../raft-host/data-dir/open.ts";
@@ -413,7 +413,11 @@ export class Lifecycle implements Stage {
     };
     this.#work(state)
       .then(finish)
-      .catch((cause) => finish(failed(state, toStoreError(cause))));
+      .catch((cause) => {
+        // A close ends the wait for descriptors. The next start completes the work.
+        const isInterrupted = this.#exit?.kind === "close" && isDescriptorShortage(cause);
+        finish(failed(state, isInterrupted ? this.#exit?.error : toStoreError(cause)));
+      });
   }
 
   /** Returns the next state. An error is fatal. */

@@ -161,7 +161,8 @@ export class MemberHost {
     }
     if (source.kind !== "in place") {
       const preloaded = source.kind === "copy" ? source.preloaded : undefined;
-      const opened = await openMember(world, this.#serverOptions, new Promise(() => {}), preloaded);
+      const open = () => openMember(world, this.#serverOptions, new Promise(() => {}), preloaded);
+      const opened = await (source.kind === "join" ? this.retry.run(open) : open());
       this.#hosted = { kind: "loaded", opened };
     }
     const { dir, machine } = this.#loaded;
@@ -170,7 +171,7 @@ export class MemberHost {
     const known = identityOf(machine, peerId) ?? (cluster?.peerId === peerId ? cluster : undefined);
     if (!machine.generation.isSealed) {
       // The claim is won or lost. A later copy of the directory must not take it for its own.
-      if (source.kind !== "disk") await removeClaim(disk);
+      if (source.kind !== "disk") await this.retry.run(() => removeClaim(disk));
       return { kind: "starting", id: memberId, cluster: known, isFounder, isRestart: source.kind === "disk" };
     }
     return {

@@ -43,7 +43,7 @@ export function immediateExit(error: StoreError | undefined, now: number): Exit 
   };
 }
 
-export function failed(from: State, error: StoreError): Stopping {
+export function failed(from: State, error: StoreError | undefined): Stopping {
   return { kind: "stopping", from, error, transferLeadership: false, isOverdue: false, isLast: false };
 }
 

@@ -21,7 +21,13 @@
 import { EMPTY, equalBytes, get32, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { Database, DatabaseLog, DatabaseWriter, Disk } from "../platform/disk.ts";
+import {
+  type Database,
+  type DatabaseLog,
+  type DatabaseWriter,
+  type Disk,
+  isDescriptorShortage,
+} from "../platform/disk.ts";
 import type { Logger } from "../platform/log.ts";
 import { DescriptorRetry } from "./descriptor-retry.ts";
 import { recordKey } from "./wal-record.ts";
@@ -125,6 +131,8 @@ export interface ValueLogOptions {
 export class ValueLog implements SegmentObserver {
   readonly #options: ValueLogOptions;
   readonly #retry: DescriptorRetry;
+  /** A descriptor shortage has kept these on disk. The next sweep removes them, because a flush waits for this one. */
+  readonly #unremoved: ValueSegment[] = [];
   readonly #segments: Map<number, ValueSegment>;
   /** For each buffer in memory: where the WAL has the entries in it, ascending by `from`. */
   readonly #entryLocations = new WeakMap<ArrayBufferLike, EntryLocation[]>();
@@ -401,7 +409,7 @@ export class ValueLog implements SegmentObserver {
     // Choose all segments now. The next flush lowers the counts before the new state is on disk.
     if (![...this.#segments.values()].some((one) => one.hasTables && one.liveBytes > 0)) this.#recovered = new Map();
     const empty = this.#isCounted ? [...this.#segments.values()].filter(isEmpty) : [];
-    for (const segment of empty) {
+    for (const segment of [...empty, ...this.#unremoved.splice(0)]) {
       if (segment === current?.segment) {
         segment.database = current.database;
         this.#current = undefined;
@@ -410,6 +418,10 @@ export class ValueLog implements SegmentObserver {
       this.#removing = this.#removing
         .then(() => this.#remove(segment))
         .catch((error) => {
+          if (isDescriptorShortage(error)) {
+            this.#unremoved.push(emptySegment(segment.name));
+            return;
+          }
           const fields = { path: pathOf(segment.name), error: String(error) };
           this.#options.log?.warn(fields, "could not remove a value log segment: the next start removes it");
         });
@@ -434,7 +446,7 @@ export class ValueLog implements SegmentObserver {
     // As long as a deleted file is open, it keeps its space.
     this.#readFrom(undefined);
     await database?.close();
-    await this.#retry.run(() => removeSegment(this.#options.disk, pathOf(name)));
+    await removeSegment(this.#options.disk, pathOf(name));
   }
 
   #endChunk(): void {

@@ -87,8 +87,21 @@ export function isOutOfDescriptors(error: unknown): boolean {
   return text.test(error.message) || isOutOfDescriptors(error.cause);
 }
 
+/** Whether this many files can be open at once. `freeDescriptors` is only an upper bound. */
+export function canOpen(count: number): boolean {
+  const opened: number[] = [];
+  try {
+    while (opened.length < count) opened.push(openSync(devNull, "r"));
+    return true;
+  } catch (error) {
+    return !isOutOfDescriptors(error);
+  } finally {
+    for (const descriptor of opened) closeSync(descriptor);
+  }
+}
+
 /** A read needs one. But another thread may take a descriptor as soon as it is released. */
-const RESERVED_FDS = 4;
+export const READ_RESERVE_FDS = 4;
 
 /** Descriptors for synchronous reads. The state machine reads in the middle of an entry, where it cannot wait. */
 export class DescriptorReserve {
@@ -98,7 +111,7 @@ export class DescriptorReserve {
 
   /** Holds none if the application may not open the null device (`node --permission`). */
   open(): void {
-    this.#missing = RESERVED_FDS;
+    this.#missing = READ_RESERVE_FDS;
     this.#refill();
     this.#missing = 0;
   }

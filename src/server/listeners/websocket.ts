@@ -152,8 +152,11 @@ const UNAUTHENTICATED_TOKENS_MAX = 8;
 /** The maximum bytes of calls that are decoded from one unauthenticated frame. Transactions are slow to validate. */
 const UNAUTHENTICATED_FRAME_BYTES = 64 << 10;
 
-/** File descriptors reserved for the member itself: for its WAL, its state, snapshots and peer connections. */
-export const RESERVED_FDS = 72;
+/**
+ * File descriptors reserved for the member itself: for its WAL, its state, snapshots and peer connections. Its disk holds
+ * four more open, for reads (`DescriptorReserve`).
+ */
+export const RESERVED_FDS = 68;
 
 /** Serves the client protocol on connections that a listener has accepted. */
 export class ClientProtocolServer {

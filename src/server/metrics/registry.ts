@@ -41,8 +41,8 @@ export interface MetricSources {
   /** The next two are from the last sample. */
   readonly process: ProcessStats;
   readonly recentP99: RecentP99;
-  /** Whether the member has had no leader for a few election timeouts. */
   readonly isInThread?: boolean | undefined;
+  /** Whether the member has had no leader for a few election timeouts. */
   readonly isLeaderless: () => boolean;
   readonly listeners: ListenerMetrics;
   readonly autopilot?: { status(): AutopilotStatus | undefined } | undefined;

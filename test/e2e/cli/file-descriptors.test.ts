@@ -7,6 +7,7 @@ import { connect as connectTcp, type Socket } from "node:net";
 import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
 import { type Client, connect } from "../../../src/index.ts";
+import { READ_RESERVE_FDS } from "../../../src/platform/node/fd-limit.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { isAlive, MAIN, temporaryDir } from "../../support/cli.ts";
 
@@ -57,7 +58,8 @@ test("three members with 128 file descriptors survive 240 clients, and reject th
   const ends = await Promise.allSettled(clients.map((client, i) => client.put(`k${i}`, "v")));
   // The members create and remove WAL segments and tables while all clients are connected.
   const served = clients[ends.findIndex(({ status }) => status === "fulfilled")];
-  for (let i = 0; i < 20; i++) await served?.put("large", "v".repeat(1_000_000));
+  expect(served).toBeDefined();
+  for (let i = 0; i < 20; i++) await served!.put("large", "v".repeat(1_000_000));
   expect(
     members.filter(({ pid }) => !isAlive(pid)),
     running.stderr,
@@ -144,6 +146,6 @@ test("when clients hold all that they may, idle sockets on both ports leave 40 f
   }
   // Only Linux lists them.
   const open = await readdir(`/proc/${running.child.pid}/fd`).catch(() => []);
-  // The member may have a few files open for a moment.
-  expect(DESCRIPTORS - open.length).toBeGreaterThan(35);
+  // The member may have a few files open for a moment. Its reserve is for files too.
+  expect(DESCRIPTORS - open.length + READ_RESERVE_FDS).toBeGreaterThan(35);
 });

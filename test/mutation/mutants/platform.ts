@@ -70,7 +70,7 @@ export const PLATFORM_MUTANTS: readonly Mutant[] = [
   descriptors(
     "compacts",
     "a manual compaction begins without descriptors",
-    { in: "NodeDatabase.compact", find: "freeDescriptors(0) < COMPACTION_FDS", replace: "false" },
+    { in: "NodeDatabase.compact", find: "!canOpen(COMPACTION_FDS)", replace: "false" },
     REAL_SHORTAGE,
     "no manual compaction",
   ),

@@ -1,5 +1,6 @@
 /** A descriptor shortage on the simulated disk. test/integration/file-descriptors.test.ts has the real one. */
 import { expect, test } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { openDataDir } from "../../../src/storage/data-dir.ts";
@@ -139,4 +140,40 @@ test("a replica that waits to change its role can close", async () => {
   let isClosed = false;
   void rig.replicas.close(host).then(() => (isClosed = true));
   expect(await rig.world.until(() => isClosed, 1_000)).toBe(true);
+  expect(rig.replicas.failures).toEqual([]);
+});
+
+test("a spare joins although the shortage begins between the creation and the opening of its data", async () => {
+  const rig = await started(1, THREE);
+  const { disk } = rig.world.host("x");
+  const details = { isDescriptorShortage: true };
+  const open = disk.openDatabase.bind(disk);
+  let opens = 0;
+  disk.openDatabase = (path, options) =>
+    path.startsWith("state-") && !options.create && opens++ < 3
+      ? Promise.reject(new StoreError("DISK_FAILED", { details }))
+      : open(path, options);
+  await rig.start(["x"]);
+  await rig.ready(5_000);
+  expect([rig.replicas.failures, opens > 3]).toEqual([[], true]);
+});
+
+test("a segment that cannot be removed delays no flush, and is removed after the shortage", async () => {
+  const rig = await started(1, ["a"]);
+  const { world, replicas } = rig;
+  const { disk } = world.host("a");
+  const { client, autopilot } = replicas.get("a");
+  const { raftHost } = autopilot.member!;
+  await rig.put("a", "x".repeat(5_000));
+  await world.settle(raftHost.flush());
+  const kept = new Set<string>();
+  disk.lacksDescriptor = (what, path) => (what === "remove" || what === "rename") && kept.add(path).size > 0;
+  const { header } = await rig.put("a", "small");
+  await world.settle(client.compact(header.revision, { physical: true }), 1_000);
+  await world.settle(raftHost.flush(), 1_000);
+  disk.lacksDescriptor = undefined;
+  await rig.put("a", "later");
+  await world.settle(raftHost.flush());
+  const segments = [...kept].filter((path) => path.startsWith("values/"));
+  expect(await world.settle(Promise.all(segments.map((path) => disk.exists(path))))).toEqual([false]);
 });

@@ -13,7 +13,7 @@ import type {
 } from "../../disk.ts";
 import { exists } from "../data-files.ts";
 import { diskError, shortageError, withDiskErrors } from "../disk-errors.ts";
-import { type DescriptorReserve, freeDescriptors, isOutOfDescriptors } from "../fd-limit.ts";
+import { canOpen, type DescriptorReserve, isOutOfDescriptors } from "../fd-limit.ts";
 import { setImmediate } from "../real-time.ts";
 import { measure, requireIntactTables } from "./directory.ts";
 import { TableScan } from "./scan.ts";
@@ -315,7 +315,7 @@ export class NodeDatabase implements Database {
       this.#requireInPlace();
       return afterLongCalls(() => {
         // After a compaction that cannot open a file, LevelDB would reject all writes.
-        if (freeDescriptors(0) < COMPACTION_FDS) throw shortageError(undefined, "compacting", this.#path, true);
+        if (!canOpen(COMPACTION_FDS)) throw shortageError(undefined, "compacting", this.#path, true);
         return this.#store.compactRange(gte, lt);
       });
     });
