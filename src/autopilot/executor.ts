@@ -197,7 +197,7 @@ export class Executor {
    */
   #seal(reports: readonly Report[], term: Term, isOutOfTime: boolean): Decision {
     const { raftHost, clock, backups, drainMs } = this.#options;
-    const wait = { kind: "wait", reason: "all replicas are shutting down, and the data is not sealed yet" } as const;
+    const wait = { kind: "wait", reason: "the voters are shutting down, and the data is not sealed yet" } as const;
     const isVoterLate = reports.some(({ id, isLate }) => isLate && raftHost.conf.voters.includes(id!));
     const isHeld = reports.some(({ isInUse }) => isInUse) && !isVoterLate;
     const isDrainOver = clock.now() - this.#allClosingSince! >= drainMs;

@@ -76,7 +76,7 @@ export interface Plan {
   readonly suspects: readonly string[];
   /** A new cluster from a list does not have all its voters yet, and serves no clients. */
   readonly isForming: boolean;
-  /** All replicas are closing, so the leader seals the data. */
+  /** All replicas are closing, or the voters have found no successor in time. So the leader seals the data. */
   readonly isSealing: boolean;
   readonly status: AutopilotStatus;
   /** Spares whose volume is too small for the data. Absent if there is none. */

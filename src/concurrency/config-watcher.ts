@@ -167,7 +167,8 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    * or close the watcher. If `signal` aborts or the client closes, the iteration rejects with `CANCELLED`.
    */
   updates(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<ConfigUpdate<T>> {
-    const { signal, timeoutMs }: RequestOptions = options ?? {};
+    const signal = options?.signal ?? undefined;
+    const { timeoutMs }: RequestOptions = options ?? {};
     check(SIGNAL_OPTION, { signal });
     if (timeoutMs !== undefined) this.#client.host.warnOnce("updates() ignores timeoutMs", "updates");
     const reader = new UpdateIterator<T>(this.#only, this.#slice, (gone) => this.#readers.delete(gone));

@@ -236,6 +236,8 @@ export class Driver {
     if (this.#stopped) return;
     const { raft, tickMs } = this.#options;
     raft.unreachable(peer);
+    if (peer === this.#transfer?.from) this.#transfer = undefined;
+    this.#leading?.slowLeader.onPeerDown(peer);
     const { role, leader, term } = this.soft;
     if (role === "follower" && leader === peer) {
       const { id, conf, votedFor } = raft.status();

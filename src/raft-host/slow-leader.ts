@@ -35,8 +35,8 @@ export class SlowLeader {
 
   /** Call this after each tick of the detector. `writingMs` is the age of the WAL write in flight, or 0. */
   shouldTransfer(now: number, writingMs: number): boolean {
-    const { id, detector, electionTimeoutMs } = this.#options;
-    this.#isOnProbation &&= !this.#endsProbation(now);
+    const { id, detector, electionTimeoutMs, since } = this.#options;
+    if (now - since >= (detector.isSuspect(id) ? PROBATION_MAX_MS : PROBATION_MIN_MS)) this.#isOnProbation = false;
     if (!detector.isSlow(id)) return false;
     const isHung = writingMs >= (this.#isOnProbation ? PROBATION_HANG_FACTOR : 1) * electionTimeoutMs;
     const isLimping = detector.limpOf(id) !== undefined && !this.#isOnProbation;
@@ -48,10 +48,8 @@ export class SlowLeader {
     this.#attemptedAt = now;
   }
 
-  #endsProbation(now: number): boolean {
-    const { id, detector, electionTimeoutMs, since, predecessor } = this.#options;
-    // A predecessor that is gone has transferred because it was closing, or because its own disk was sick.
-    if (now - since >= electionTimeoutMs && !detector.responds(predecessor!)) return true;
-    return now - since >= (detector.isSuspect(id) ? PROBATION_MAX_MS : PROBATION_MIN_MS);
+  /** A predecessor that is gone has transferred because it was closing, or because its own disk was sick. */
+  onPeerDown(peer: MemberId): void {
+    if (peer === this.#options.predecessor) this.#isOnProbation = false;
   }
 }

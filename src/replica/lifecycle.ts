@@ -58,6 +58,7 @@ import {
   assertTransition,
   type Claiming,
   directoryOf,
+  isChangingRole,
   isResting,
   type Starting,
   type State,
@@ -415,7 +416,7 @@ export class Lifecycle implements Stage {
       .then(finish)
       .catch((cause) => {
         // A close ends the wait for descriptors. The next start completes the work.
-        const isInterrupted = this.#exit?.kind === "close" && isDescriptorShortage(cause);
+        const isInterrupted = this.#exit?.kind === "close" && isChangingRole(state) && isDescriptorShortage(cause);
         finish(failed(state, isInterrupted ? this.#exit?.error : toStoreError(cause)));
       });
   }

@@ -98,7 +98,7 @@ function missingSeal({ state, target }: ReplicaFacts): StoreError | undefined {
 }
 
 export function backupIncomplete(who: string, why: string): StoreError {
-  const message = `quorate: all replicas have stopped, and the last writes are in no backup that ${who} knows of (${why}). They may be only in the data directories: keep these, and start again with them`;
+  const message = `quorate: the voters have stopped, and the last writes are in no backup that ${who} knows of (${why}). They may be only in the data directories: keep these, and start again with them`;
   return new StoreError("BACKUP_INCOMPLETE", { message });
 }
 

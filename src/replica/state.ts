@@ -160,6 +160,11 @@ export function isResting(state: State): state is Resting {
   return ["waiting", "spare", "running", "sealed", "rejoining"].includes(state.kind);
 }
 
+/** Whether the replica joins a cluster, or leaves one. It then has no data that the cluster needs. */
+export function isChangingRole(state: State): boolean {
+  return state.kind === "opening" ? state.source.kind === "join" : ["adopting", "retiring"].includes(state.kind);
+}
+
 /** The state that says what the directory holds. A claim and a stop do not change that. */
 export function directoryOf(state: State): Exclude<State, { readonly from: unknown }> {
   return "from" in state ? directoryOf(state.from) : state;

@@ -31,6 +31,6 @@ export function rolledBackError(): StoreError {
 
 function sealedError(): StoreError {
   const message =
-    "quorate: all replicas have closed, so the cluster has stopped. The next replica with `autopilot` and `backup` starts it again";
+    "quorate: the voters have closed, so the cluster has stopped. The next replica with `autopilot` and `backup` starts it again";
   return new StoreError("STOPPED", { message });
 }

@@ -424,7 +424,7 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   gray(
     "long-probation",
     "a healthy transferee stays on probation",
-    { in: "SlowLeader.#endsProbation", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
+    { in: "SlowLeader.shouldTransfer", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
     "a while after",
   ),
   gray(
@@ -436,7 +436,7 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   gray(
     "probation-after-a-deploy",
     "each handover begins a probation",
-    { in: "SlowLeader.#endsProbation", find: "!detector.responds(predecessor!)", replace: "false" },
+    { in: "SlowLeader.onPeerDown", find: "peer === this.#options.predecessor", replace: "false" },
     "a deploy has made",
   ),
   gray(
