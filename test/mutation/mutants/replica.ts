@@ -502,7 +502,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   generation(
     "keeps-claim",
     "a founder keeps its claim, so a later copy of its directory has it too",
-    { in: "MemberHost.open", find: "await removeClaim(disk)", replace: "await undefined" },
+    { in: "MemberHost.open", find: "await this.retry.run(() => removeClaim(disk))", replace: "await undefined" },
     "an old copy of a founder",
   ),
   restart(
