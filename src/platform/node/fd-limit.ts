@@ -101,7 +101,7 @@ export function canOpen(count: number): boolean {
 }
 
 /** A read needs one. But another thread may take a descriptor as soon as it is released. */
-export const READ_RESERVE_FDS = 4;
+const READ_RESERVE_FDS = 4;
 
 /** Descriptors for synchronous reads. The state machine reads in the middle of an entry, where it cannot wait. */
 export class DescriptorReserve {

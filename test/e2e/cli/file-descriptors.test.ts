@@ -7,7 +7,6 @@ import { connect as connectTcp, type Socket } from "node:net";
 import { text } from "node:stream/consumers";
 import { expect, onTestFinished, test } from "vitest";
 import { type Client, connect } from "../../../src/index.ts";
-import { READ_RESERVE_FDS } from "../../../src/platform/node/fd-limit.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { isAlive, MAIN, temporaryDir } from "../../support/cli.ts";
 
@@ -146,6 +145,6 @@ test("when clients hold all that they may, idle sockets on both ports leave 40 f
   }
   // Only Linux lists them.
   const open = await readdir(`/proc/${running.child.pid}/fd`).catch(() => []);
-  // The member may have a few files open for a moment. Its reserve is for files too.
-  expect(DESCRIPTORS - open.length + READ_RESERVE_FDS).toBeGreaterThan(35);
+  // The member may have a few files open for a moment.
+  expect(DESCRIPTORS - open.length).toBeGreaterThan(35);
 });
