@@ -94,7 +94,7 @@ export class Executor {
   #suspects: readonly string[] = [];
   /** The last entry that was committed only to see who persists it. */
   #probe = { index: 0, at: -Infinity };
-  /** Since when all replicas are closing. */
+  /** Since when the leader wants to seal. */
   #allClosingSince: number | undefined;
   /** When this member first led the sealed cluster. */
   #sealedAt: number | undefined;

@@ -47,7 +47,7 @@ export interface AutopilotOptions {
   readonly stabilizationMs?: number | undefined;
   /**
    * Milliseconds for a whole shutdown, from the first call of `handover()` or `close()`. The replica tries to give its vote
-   * away, or to upload the sealed data if all replicas close. With `backup`, the last quarter is reserved for that upload,
+   * away, or to upload the sealed data if no replica can take over. With `backup`, the last quarter is reserved for that upload,
    * and a late `close()` still gets a quarter for it. Requests and functions under locks have the first quarter to finish.
    * Default 20,000.
    */

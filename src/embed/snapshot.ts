@@ -83,7 +83,7 @@ export interface BackupInfo {
   readonly generation: number;
   /** The store's revision. */
   readonly revision: number;
-  /** Whether it was taken at a clean stop of all replicas, and so has all writes of its generation. */
+  /** Whether it was taken at a clean stop of the cluster, and so has all writes of its generation. */
   readonly isSealed: boolean;
 }
 
