@@ -62,7 +62,8 @@ export function onceAborted(signal: Abortable | undefined, callback: () => void)
     if (signal !== undefined) callback();
     return nothing;
   }
-  if (signal instanceof Cancellation) return signal.subscribe(callback);
+  // Not `instanceof`: `quorate` and `quorate/client` each have their own copy of `Cancellation`.
+  if ("subscribe" in signal) return signal.subscribe(callback);
   const { callbacks, listener } = callbacksBySignal.get(signal) ?? listenTo(signal);
   const remove = callbacks.add(callback);
   return () => {

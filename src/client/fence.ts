@@ -9,13 +9,15 @@ import { TXN_DEPTH_MAX } from "../protocol/msgpack.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import { strippedKey } from "./prefix.ts";
 
-/** By the key of the fence, so that a copy of the condition is a fence too. */
-const lockPrefixes = new WeakMap<Uint8Array, Uint8Array>();
+/** A global symbol, because `quorate` and `quorate/client` each have their own copy of this file. */
+const LOCK_PREFIX: unique symbol = Symbol.for("quorate.fence");
+
+/** The key has the mark, so that a copy of the condition is a fence too. */
+type FenceKey = Uint8Array & { readonly [LOCK_PREFIX]?: Uint8Array };
 
 /** Marks a condition as the fence of a lock in the namespace `prefix`. */
 export function fenceIn(prefix: Uint8Array, condition: Compare): Compare {
-  const key = new Uint8Array(condition.key);
-  lockPrefixes.set(key, prefix);
+  const key = Object.defineProperty(new Uint8Array(condition.key), LOCK_PREFIX, { value: prefix });
   return { ...condition, key };
 }
 
@@ -33,7 +35,7 @@ export function resolveFences(prefix: Uint8Array, txn: TxnRequest, depth = 0): T
 }
 
 function resolveFence(prefix: Uint8Array, condition: Compare): Compare {
-  const lockPrefix = lockPrefixes.get(condition.key);
+  const lockPrefix = (condition.key as FenceKey)[LOCK_PREFIX];
   if (lockPrefix === undefined || equalBytes(lockPrefix, prefix)) return condition;
   const fullKey = concatBytes([lockPrefix, condition.key]);
   const key = strippedKey(prefix, fullKey);
