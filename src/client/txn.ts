@@ -218,7 +218,7 @@ export class Txn<
     options: RequestOptions = {},
   ): Promise<TxnResponse<S, F> & (HasIf extends true ? unknown : { readonly succeeded: true })> {
     // Other properties stay allowed: plain JavaScript may pass the handle of a lock, for its signal.
-    const call = { signal: options?.signal ?? undefined, timeoutMs: options?.timeoutMs };
+    const call = { signal: options?.signal ?? undefined, timeoutMs: options?.timeoutMs ?? undefined };
     check(CALL_OPTIONS, call);
     const { compares = [], success = [], failure = [] } = this.#parts;
     const { header, result } = await this.#commit(txnRequest(compares, success, failure), call);

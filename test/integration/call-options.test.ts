@@ -51,7 +51,7 @@ describe("commit()", () => {
   });
 });
 
-test("the signal of updates() ends only its own iteration, and a timeout is rejected", async () => {
+test("the signal of updates() ends only its own iteration, and a timeout gets a warning", async () => {
   const client = (await openNode()).client();
   await using config = await ConfigWatcher.open(client, "a", Number);
   await expect(config.updates(ABORTED).next()).rejects.toMatchObject({ code: "CANCELLED" });
@@ -79,6 +79,12 @@ test("commit() takes the signal of a lock's handle, and ignores its other proper
   await expect(client.txn().commit(lock)).resolves.toMatchObject({ succeeded: true });
   await lock.release();
   await expect(client.txn().commit(lock)).rejects.toMatchObject({ code: "CANCELLED" });
+});
+
+test("commit() takes null for an option that is not set", async () => {
+  const client = (await openNode()).client();
+  const committing = client.txn().commit({ signal: null, timeoutMs: null } as never);
+  await expect(committing).resolves.toMatchObject({ succeeded: true });
 });
 
 test("a call without options warns of them, and goes on", async () => {
