@@ -133,7 +133,10 @@ describe.each(Object.entries(SMALL))("with a small %s", (what, limits) => {
     await world.runFor(1_000);
     replicas.withoutTarget.add("small");
     await rig.put("a", "last");
+    const closedAt = world.clock.now();
     await world.settle(Promise.all(THREE.map((host) => replicas.close(host))), 30_000);
+    // A failed handover also ends with a seal, but only after 15 seconds.
+    expect(world.clock.now() - closedAt, "within Docker's grace period").toBeLessThan(10_000);
     replicas.kill("small");
     await rig.start(["d"]);
     await rig.ready(15_000);
