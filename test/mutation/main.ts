@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { flags } from "../../scripts/arguments.ts";
 import { applyMutant, readSources } from "../support/mutate.ts";
+import { descendants } from "../support/process-stats.ts";
 import type { Probe, ProbeResult } from "./probe.ts";
 import { MUTANTS } from "./table.ts";
 
@@ -42,6 +43,17 @@ function copyProject(): string {
   return dir;
 }
 
+/** A process group would be simpler. But Node.js creates one only with `setsid`, after which Linux may ignore the probes' low priority. */
+function kill(pids: readonly number[]): void {
+  for (const pid of pids) {
+    try {
+      process.kill(pid, "SIGKILL");
+    } catch {
+      // It has exited since it was listed.
+    }
+  }
+}
+
 /** A probe without a result within the limit is a failure too: it is too slow, or hangs. */
 function run(dir: string, probe: Probe): Promise<ProbeResult> {
   return new Promise((resolve) => {
@@ -57,7 +69,7 @@ function run(dir: string, probe: Probe): Promise<ProbeResult> {
     child.stderr.on("data", (data) => {
       err += data;
     });
-    const timer = setTimeout(() => child.kill("SIGKILL"), HANG_MS);
+    const timer = setTimeout(() => kill([child.pid!, ...descendants(child.pid!)]), HANG_MS);
     child.once("exit", (code, signal) => {
       clearTimeout(timer);
       try {
@@ -120,6 +132,7 @@ async function main(): Promise<number> {
   const sources = readSources(dirs[0]!);
   for (const signal of ["SIGINT", "SIGTERM"] as const) {
     process.once(signal, () => {
+      kill(descendants(process.pid));
       removeCopies();
       process.exit(1);
     });

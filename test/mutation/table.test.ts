@@ -1,9 +1,11 @@
 /** The table of mutants still matches the source, and the runner detects a known one. */
-import { spawnSync } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
+import { isAlive } from "../support/cli.ts";
 import { applyMutant, readSources } from "../support/mutate.ts";
+import { cpuSeconds, descendants } from "../support/process-stats.ts";
 import { guaranteeOf } from "./guarantees.ts";
 import { MUTANTS } from "./table.ts";
 
@@ -44,4 +46,23 @@ test("npm run test:mutation detects a mutant and names the guarantee", () => {
   expect(rows).toMatchObject([
     { id: "w-ack-before-write", guarantee: "O6: votes and acknowledgements are durable before they are sent" },
   ]);
+});
+
+const onLinux = test.skipIf(process.platform !== "linux");
+
+onLinux("npm run test:mutation leaves no process behind at SIGTERM", { tags: ["nightly"] }, async () => {
+  // The baseline of this mutant runs for minutes.
+  const args = [...RUN_TS, "test/mutation/main.ts", "--only", "pilot-history-fills-small-machine"];
+  const runner = spawn(process.execPath, args, { cwd: root, stdio: "ignore" });
+  let pids: number[] = [];
+  onTestFinished(() => {
+    for (const pid of [runner.pid!, ...pids].filter(isAlive)) process.kill(pid, "SIGKILL");
+  });
+  // A probe that still loads its files would fail by itself, because the runner removes them.
+  await expect
+    .poll(() => descendants(runner.pid!).some((pid) => cpuSeconds(pid) > 10), { timeout: 600_000 })
+    .toBe(true);
+  pids = descendants(runner.pid!);
+  runner.kill("SIGTERM");
+  await expect.poll(() => pids.filter(isAlive)).toEqual([]);
 });

@@ -1,8 +1,18 @@
-/** Memory and CPU time of processes. Linux only. */
+/** Memory, CPU time and children of processes. Linux only. */
 import { readdirSync, readFileSync } from "node:fs";
 
 /** Linux counts in hundredths. */
 const TICKS_PER_SECOND = 100;
+
+/** The children of a process, their children, and so on. None if the process has exited, or the system is not Linux. */
+export function descendants(pid: number): number[] {
+  try {
+    const children = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").match(/\d+/g) ?? [];
+    return children.map(Number).flatMap((child) => [child, ...descendants(child)]);
+  } catch {
+    return [];
+  }
+}
 
 /** Resident memory. */
 export function residentMb(pid: number): number {
