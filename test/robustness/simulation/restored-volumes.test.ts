@@ -526,7 +526,8 @@ test("a corrupt term history stops nothing", async () => {
   await serves(rig);
 });
 
-test("a stray disk of a stopped cluster does not stop the cluster with the right disks", async () => {
+/** Two replicas with the right disks serve. "c" is down, and has a disk that has served after a restore. */
+async function withStrayDisk() {
   const rig = await started(20, THREE, withBackup());
   await backUp(rig);
   const restore = snapshotVolumes(rig);
@@ -541,11 +542,33 @@ test("a stray disk of a stopped cluster does not stop the cluster with the right
   await rig.start(["a", "b"]);
   await serves(rig);
   for (let i = 0; i < 50; i++) await rig.put("a", "right");
+  return rig;
+}
+
+test("a stray disk of a stopped cluster does not stop the cluster with the right disks", async () => {
+  const rig = await withStrayDisk();
   await rig.start(["c"]);
   await rig.until(() => rig.replicas.failures.length > 0, 5_000);
   expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: DATA_DIR_MISMATCH/)]);
   await rig.world.runFor(10_000);
   await expect(rig.get("a")).resolves.toBe("right");
+});
+
+test("a leader that has passed the check ignores the proof of a stray disk", async () => {
+  const rig = await withStrayDisk();
+  const leader = rig.replicas.leader!;
+  // With both voters in reach, the stray member may fail before its proof reaches the leader.
+  const heal = partition(rig, ["c"], [leader === "a" ? "b" : "a"]);
+  await rig.start(["c"]);
+  await rig.until(() => isStopped(rig, "c"), 5_000);
+  await rig.world.runFor(5_000);
+  expect(rig.replicas.failures).toEqual([]);
+  expect(hostsOf(rig).filter((host) => isStopped(rig, host))).toEqual(["c"]);
+  await rig.put(leader, "still right");
+  heal();
+  await rig.until(() => rig.replicas.failures.length > 0, 20_000);
+  expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: DATA_DIR_MISMATCH/)]);
+  await expect(rig.get(leader)).resolves.toBe("still right");
 });
 
 interface Fork {
