@@ -3,9 +3,9 @@ import { spawn, spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
-import { isAlive } from "../support/cli.ts";
 import { applyMutant, readSources } from "../support/mutate.ts";
 import { cpuSeconds, descendants } from "../support/process-stats.ts";
+import { isRunning } from "../support/work.ts";
 import { guaranteeOf } from "./guarantees.ts";
 import { MUTANTS } from "./table.ts";
 
@@ -56,7 +56,7 @@ onLinux("npm run test:mutation leaves no process behind at SIGTERM", { tags: ["n
   const runner = spawn(process.execPath, args, { cwd: root, stdio: "ignore" });
   let pids: number[] = [];
   onTestFinished(() => {
-    for (const pid of [runner.pid!, ...pids].filter(isAlive)) process.kill(pid, "SIGKILL");
+    for (const pid of [runner.pid!, ...pids].filter(isRunning)) process.kill(pid, "SIGKILL");
   });
   // A probe that still loads its files would fail by itself, because the runner removes them.
   await expect
@@ -64,5 +64,5 @@ onLinux("npm run test:mutation leaves no process behind at SIGTERM", { tags: ["n
     .toBe(true);
   pids = descendants(runner.pid!);
   runner.kill("SIGTERM");
-  await expect.poll(() => pids.filter(isAlive)).toEqual([]);
+  await expect.poll(() => pids.filter(isRunning)).toEqual([]);
 });

@@ -8,9 +8,10 @@ import { connect } from "../../../src/index.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { isAlive, quorate, start, startCluster, temporaryDir } from "../../support/cli.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { isRunning } from "../../support/work.ts";
 
 const gone = (pids: readonly number[]): Promise<void> =>
-  vi.waitFor(() => expect(pids.filter(isAlive)).toEqual([]), { timeout: 20_000, interval: 50 });
+  vi.waitFor(() => expect(pids.filter(isRunning)).toEqual([]), { timeout: 20_000, interval: 50 });
 
 test("exits with the reason if a member's process cannot start", async () => {
   // As if somebody had removed this release of Node.js.
