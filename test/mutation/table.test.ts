@@ -56,7 +56,9 @@ onLinux("npm run test:mutation leaves no process behind at SIGTERM", { tags: ["n
   const runner = spawn(process.execPath, args, { cwd: root, stdio: "ignore" });
   let pids: number[] = [];
   onTestFinished(() => {
-    for (const pid of [runner.pid!, ...pids].filter(isRunning)) process.kill(pid, "SIGKILL");
+    // If the test fails before its signal, the runner still has to stop its probe.
+    runner.kill("SIGTERM");
+    for (const pid of pids.filter(isRunning)) process.kill(pid, "SIGKILL");
   });
   // A probe that still loads its files would fail by itself, because the runner removes them.
   await expect
