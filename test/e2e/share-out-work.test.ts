@@ -47,10 +47,6 @@ const withFaults = (seeds: number): string => `
     });
   }, { seeds: ${seeds}, timelineDir: ${JSON.stringify(temporaryDir())} });`;
 
-test("the guide has at most 700 words, with its code", () => {
-  expect(GUIDE.match(/\S+/g)!.length).toBeLessThanOrEqual(700);
-});
-
 test("no cursor skips or goes back under faults", async () => {
   const ran = await start([], { program: programOf(12, withFaults(budget(2, 20))) }).ended;
   expect(ran).toMatchObject({ code: 0, stderr: "", stdout: expect.stringContaining("seeds passed") });

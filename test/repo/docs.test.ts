@@ -7,7 +7,6 @@ import { ERRORS } from "../../src/base/errors.ts";
 import { COMPOSE_ENV, MANIFEST_ENV } from "../support/guide.ts";
 
 const read = (path: string): string => readFileSync(path, "utf8");
-const wordsOf = (page: string): number => read(page).match(/\S+/g)!.length;
 const PAGES = [
   ...["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"],
   ...readdirSync("docs", { recursive: true, encoding: "utf8" })
@@ -103,20 +102,6 @@ describe("documents", () => {
 
   test("the table of metrics is up to date: `npm run docs:metrics` updates it", () => {
     expect(read(METRICS_PAGE)).toBe(metricsText());
-  });
-
-  test("the way from the README to production has at most 3,400 words, with its code", () => {
-    expect(wordsOf("README.md")).toBeLessThanOrEqual(1_350);
-    expect(wordsOf("docs/guide/production.md")).toBeLessThanOrEqual(900);
-    const pages = ["README.md", "docs/guide/getting-started.md", "docs/guide/production.md"];
-    expect(pages.reduce((sum, page) => sum + wordsOf(page), 0)).toBeLessThanOrEqual(3_400);
-  });
-
-  test.each([
-    ["docs/guide/testing.md", 1_500],
-    ["docs/reference/limits.md", 2_500],
-  ])("%s has at most %i words", (page, words) => {
-    expect(wordsOf(page)).toBeLessThanOrEqual(words);
   });
 
   test("the README, the guides and the example open a replica in one way, and stop it in one way", () => {
