@@ -56,23 +56,18 @@ export const forNode = (commit) => ({
   },
 });
 
-const forBrowsers = (input, output, define = { BROWSER_BUILD: "true" }) => ({
+const forBrowsers = (input, output) => ({
   input: at(input),
   platform: "browser",
-  resolve: {
-    alias: {
-      "msgpackr/pack": at("src/protocol/small-packr.ts"),
-      "../base/number-map.ts": at("src/base/small-number-map.ts"),
-    },
-  },
-  transform: { target: "es2022", define },
+  resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts") } },
+  transform: { target: "es2022" },
   output: { minify: true, comments: false, ...output },
 });
 
 /** `quorate/client`. Node.js prints the source line of an uncaught error, so it gets a file that is not minified. */
 export const CLIENTS = [
   forBrowsers("src/browser.ts", { entryFileNames: "client.mjs", sourcemap: true }),
-  forBrowsers("src/browser.ts", { entryFileNames: "client.node.mjs", minify: false }, {}),
+  forBrowsers("src/browser.ts", { entryFileNames: "client.node.mjs", minify: false }),
 ];
 
 /** The two scripts of the web UI. */

@@ -1,6 +1,5 @@
 /** Readable printing and JSON for responses. `JSON.stringify` cannot serialize a bigint, and shows bytes as numbers. */
 
-import { IS_BROWSER_BUILD } from "./build.ts";
 import { decodeUtf8, isBytes, toHex } from "./bytes.ts";
 
 /** The method that `console.log` calls in Node.js, Deno and Bun. Browsers never call it. */
@@ -28,7 +27,7 @@ export class Printable {
 }
 
 // Outside the class, because the type declarations cannot name this symbol.
-if (!IS_BROWSER_BUILD) Object.defineProperty(Printable.prototype, INSPECT, { value: inspectPrintable });
+Object.defineProperty(Printable.prototype, INSPECT, { value: inspectPrintable });
 
 function inspectPrintable(this: Printable, _depth: number, options: InspectOptions, inspect: Inspect): string {
   const { depth = 2 } = options;

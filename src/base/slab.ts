@@ -3,8 +3,6 @@
  * array pins its whole slab in memory, so use one slab for bytes with similar lifetimes.
  */
 
-import { IS_BROWSER_BUILD } from "./build.ts";
-
 const SLAB_BYTES = 64 << 10;
 
 let pinSlab: (buffer: ArrayBuffer) => void = () => {};
@@ -42,8 +40,7 @@ export class Slab {
 
   /** Allocates `size` zeroed bytes. */
   allocate(size: number): Uint8Array {
-    // A page sends too few requests to gain from slabs.
-    if (IS_BROWSER_BUILD || size > this.arrayBytesMax) return new Uint8Array(size);
+    if (size > this.arrayBytesMax) return new Uint8Array(size);
     // If the slab was transferred, its length is 0.
     if (this.#at + size > this.#bytes.byteLength) {
       this.#bytes = new ArrayBuffer(this.#size);

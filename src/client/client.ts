@@ -1,7 +1,6 @@
 /** The client of a cluster, over sockets or in process. */
 
 import { Cancellation } from "../base/abort.ts";
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { EMPTY } from "../base/bytes.ts";
 import { badConfig, forCaller, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -249,7 +248,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     const ownQueue = (): Admission => (readLimits === undefined ? reads : new Admission(options.clock, readLimits));
     this.#reads = { ofRanges: reads, ofKeys: ownQueue(), ofLocks: ownQueue(), serializable: ownQueue() };
     this.#queueBytesLeft = options.limits?.clientQueueBytes ?? Infinity;
-    if (!IS_BROWSER_BUILD && options.TtlWrites !== undefined) {
+    if (options.TtlWrites !== undefined) {
       this.#ttlWrites = new options.TtlWrites({
         ...this.host,
         send: (request, call, priority) => this.#send(request, call, priority),
@@ -289,7 +288,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   /** @internal */
   protected override handleNow(request: RangeRequest, options: RequestOptions): Response<RangeResult> | undefined {
-    if (IS_BROWSER_BUILD || request.serializable !== true || this.#closed) return undefined;
+    if (request.serializable !== true || this.#closed) return undefined;
     const channel = this.#route.channelFor(request);
     if (channel?.handleNow === undefined) return undefined;
     this.#startCall(options);
@@ -401,8 +400,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    */
   snapshot(options: SnapshotOptions = {}): SnapshotStream {
     check(SNAPSHOT_OPTIONS, options);
-    if (IS_BROWSER_BUILD || this.#SnapshotStream === undefined)
-      throw badConfig('for a snapshot, import `connect` from "quorate"');
+    if (this.#SnapshotStream === undefined) throw badConfig('for a snapshot, import `connect` from "quorate"');
     const { endpoint, signal, timeoutMs = SNAPSHOT_CHUNK_TIMEOUT_MS } = options;
     const call = { signal, timeoutMs };
     const connectMs = options.timeoutMs ?? this.#timeoutMs;
@@ -484,8 +482,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     options: SendOptions,
     priority?: Priority,
   ): Promise<Response<ResultOf<Q>>> {
-    if (IS_BROWSER_BUILD || this.#ttlWrites === undefined || !hasTtlPut(request))
-      return this.#send(request, options, priority);
+    if (this.#ttlWrites === undefined || !hasTtlPut(request)) return this.#send(request, options, priority);
     return this.#ttlWrites.send(request, options, priority) as Promise<Response<ResultOf<Q>>>;
   }
 
@@ -493,9 +490,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     if (this.#closed) return rejectYielding(this.#clock, closedError());
     const startedAt = this.#startCall(options);
     const tracer = this.#listener?.tracer;
-    // Only Node.js has a tracer.
-    if (IS_BROWSER_BUILD || tracer?.isActive !== true)
-      return this.#admit(request, startedAt, options, priority, undefined);
+    if (tracer?.isActive !== true) return this.#admit(request, startedAt, options, priority, undefined);
     const trace = traceOf(request);
     return tracer
       .trace(trace, () => this.#admit(request, startedAt, options, priority, trace))
@@ -530,8 +525,6 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
   #queueOf(request: Request, priority: Priority): Admission | undefined {
     if (priority === "urgent") return undefined;
     if (!isRead(request)) return LIMITED_WRITES.has(request.kind) ? this.#writes : undefined;
-    // A browser embeds no member, so its reads share one queue.
-    if (IS_BROWSER_BUILD) return this.#reads.ofRanges;
     if (priority === "lock") return this.#reads.ofLocks;
     // Without a quorum, linearizable reads keep their places until they time out.
     if (!ruleOf(request, "needsLeader") || (request.kind === "txn" && isSerializableTxn(request)))
@@ -541,8 +534,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
 
   #runWhenAdmitted<Q extends Request>(call: Call<Q>, admission: Admission): Promise<Response<ResultOf<Q>>> {
     const { request, startedAt, deadline, signal, trace } = call;
-    // A browser has no memory limit.
-    const bytes = IS_BROWSER_BUILD ? 0 : memoryOf(request);
+    const bytes = memoryOf(request);
     this.#queueBytesLeft -= bytes;
     return admission.wait(sizeOf(request), deadline, signal).then(
       (until) => {
@@ -641,7 +633,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       }
     };
     const tracer = this.#listener?.tracer;
-    return !IS_BROWSER_BUILD && tracer?.isActive === true ? tracer.trace(trace, send) : send();
+    return tracer?.isActive === true ? tracer.trace(trace, send) : send();
   }
 
   /** Throws if the client is closed or the signal has aborted. Otherwise returns the call's start time. */

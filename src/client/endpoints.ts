@@ -2,7 +2,6 @@
  * Endpoint selection and failover: chooses the member for the next call. The client remembers which endpoints failed
  * recently, so that calls do not wait for a dead member. Members report their leader, so the client can switch to it.
  */
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
@@ -120,8 +119,6 @@ export class Endpoints implements Route {
 
   /** Replaces the endpoints with a list that is not empty. Calls fail over from an endpoint that is no longer listed. */
   setEndpoints(endpoints: readonly string[]): void {
-    // Only the clients of an embedded member call this.
-    if (IS_BROWSER_BUILD) return;
     const wanted = new Set(endpoints);
     const next = this.#ring[this.#at];
     for (const target of this.#ring) target.isDropped = !wanted.delete(target.endpoint);
@@ -339,7 +336,7 @@ export class Endpoints implements Route {
       channel.close();
       throw closedError();
     }
-    if (!IS_BROWSER_BUILD && target.isDropped) {
+    if (target.isDropped) {
       channel.close();
       throw new StoreError("UNAVAILABLE", { message: `quorate: ${target.endpoint} is no longer a voter` });
     }

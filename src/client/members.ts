@@ -1,4 +1,3 @@
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import { formatId, type MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -139,8 +138,7 @@ export class Members {
       const { result } = await this.#send({ kind: "stats" }, call);
       return decodeMemberStats(result).some(({ member, now }) => member.id === id && now !== undefined);
     } catch (error) {
-      // A browser cannot connect to etcd.
-      if (IS_BROWSER_BUILD || !isUnsupported(error)) throw error;
+      if (!isUnsupported(error)) throw error;
     }
     // etcd has no stats, so ask the member itself.
     const ask = (url: string) => this.#status(url, { ...call, timeoutMs: STATUS_TIMEOUT_MS }).catch(() => undefined);

@@ -1,7 +1,6 @@
 /** Carries one call of a client through connecting, failover and backoff. retry.ts has the policy that it follows. */
 
 import { type Abortable, onceAborted } from "../base/abort.ts";
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { deferred } from "../base/deferred.ts";
 import { ERRORS, forCaller, StoreError, timedOut } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
@@ -197,7 +196,7 @@ export class RetryLoop {
 
   recordFailure(request: Request, ms: number, attempts: number, error: unknown): void {
     // The call has not failed: it continues with other requests.
-    if (!IS_BROWSER_BUILD && isUnsupported(error) && hasFallback(request)) return;
+    if (isUnsupported(error) && hasFallback(request)) return;
     const { kind } = request;
     this.#options.metrics.failed(kind, ms, error);
     this.#options.listener?.notify({ kind: "call", request: kind, ms, attempts, error });

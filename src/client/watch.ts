@@ -1,7 +1,6 @@
 /** The client side of a watch. Each watch has its own stream, so a slow reader does not block other watches. */
 
 import { onceAborted } from "../base/abort.ts";
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { compareBytes, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
@@ -206,9 +205,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       this.#finish(new StoreError("CANCELLED", { cause: signal?.reason }), true),
     );
     this.#opened.promise.catch(() => {}); // Not every application calls `opened`.
-    if (!IS_BROWSER_BUILD) {
-      this.#account = host.unreadEvents?.open({ drop: () => this.#drop(), resume: () => this.#reopen() });
-    }
+    this.#account = host.unreadEvents?.open({ drop: () => this.#drop(), resume: () => this.#reopen() });
     this.#open();
   }
 
@@ -367,8 +364,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     if (compactRevision !== 0) return;
     this.#isCompacted = false;
     const rejection = this.#account?.rejection(response.events);
-    // A browser has no account, so its bundle needs none of this.
-    if (!IS_BROWSER_BUILD && rejection !== undefined) {
+    if (rejection !== undefined) {
       // The same response may have smaller revisions before the one that is too large.
       const last = response.events.at(-1)!.kv.modRevision;
       const isEarlier = ({ kv }: { readonly kv: { readonly modRevision: number } }): boolean => kv.modRevision < last;

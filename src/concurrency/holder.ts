@@ -1,7 +1,6 @@
 /** The client's part of the lock engine (lock-queue/waiter.ts): how a key learns that it is its turn, and how it is held. */
 
 import { type Abortable, Cancellation, onceAborted } from "../base/abort.ts";
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { decodeUtf8, toByteString } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
@@ -113,7 +112,7 @@ export class ClientLockHost implements LockHost {
       const isRecent = clock.now() < turn.confirmedAt + (2 * this.#ttlMs) / 3;
       return { state, foreign, confirmation: isRecent ? { header, sentAt: turn.confirmedAt } : undefined };
     } catch (error) {
-      if (IS_BROWSER_BUILD || !isUnsupported(error)) throw error;
+      if (!isUnsupported(error)) throw error;
       locks.isOnEtcd = true;
       // The waiter asks again, and then waits in the client's view.
       return { state: "waiting" };

@@ -5,7 +5,6 @@
  */
 
 import type { Abortable } from "../base/abort.ts";
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { get32 } from "../base/bytes.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import { type LeaseId, leaseId, type Revision } from "../base/ids.ts";
@@ -174,8 +173,7 @@ class OwnLeaseWaiter extends Waiter {
           this.#mayExist = true;
           return { header, sentAt, token: result.revision, holds: [result.isAlone], grantedTtl: result.ttl };
         } catch (error) {
-          // A browser cannot connect to etcd, so it needs no fallback, here or in the release.
-          if (IS_BROWSER_BUILD || !isUnsupported(forCaller(error, "rejected"))) throw error;
+          if (!isUnsupported(forCaller(error, "rejected"))) throw error;
           this.#mayExist = !isUnsupported(error);
         }
       }
@@ -289,13 +287,13 @@ export class OwnLeaseHolder extends Holder {
     const wereRemoved = (): boolean => wasHeld && (isUncertain || client.host.clock.now() >= session.expiresAt);
     const run = async (): Promise<boolean> => {
       try {
-        if (IS_BROWSER_BUILD || !client.host.isFallingBack()) {
+        if (!client.host.isFallingBack()) {
           const matched = await revoke(token);
           return matched === undefined ? wereRemoved() : matched === queueKeys.length;
         }
       } catch (error) {
         // `isUncertain` covers the earlier attempts.
-        if (IS_BROWSER_BUILD || !isUnsupported(forCaller(error, "rejected"))) throw error;
+        if (!isUnsupported(forCaller(error, "rejected"))) throw error;
       }
       try {
         // Keys that exist now have existed all the time.

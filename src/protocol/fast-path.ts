@@ -1,10 +1,9 @@
 /**
  * The codec's fast path for plain puts and gets, and for the responses to them and to revokes. It produces the same
  * bytes as the tables in request-table.ts. For a message with any other field, a function returns `undefined`, and the caller falls back to
- * the table. A page sends few requests, so browsers use only the tables: a second codec is not worth its download.
+ * the table.
  */
 
-import { IS_BROWSER_BUILD } from "../base/build.ts";
 import { EMPTY, isBytes, SHORT_COPY, viewOf } from "../base/bytes.ts";
 import { NO_LEASE, type Revision } from "../base/ids.ts";
 import { readKeyValue } from "./common-messages.ts";
@@ -200,7 +199,6 @@ const writer = /* @__PURE__ */ new MsgpackWriter(false);
 const responses = /* @__PURE__ */ new MsgpackWriter(true);
 
 export function writeRequest(request: { readonly kind: string }): Uint8Array | undefined {
-  if (IS_BROWSER_BUILD) return undefined;
   if (request.kind === "put") return writePut(request as PutRequest);
   if (request.kind === "range") return writeRange(request as RangeRequest);
   return undefined;
@@ -273,7 +271,6 @@ export function readRequest(
   number: number,
   length: number,
 ): PutRequest | RangeRequest | undefined {
-  if (IS_BROWSER_BUILD) return undefined;
   return number === RANGE && length === 1 ? { kind: "range", key: from.bytes() } : readPut(from, number, length);
 }
 
@@ -374,7 +371,6 @@ export function decodeKeyValues(source: Uint8Array, kvs: KeyValue[]): void {
 }
 
 export function readResult(from: MsgpackReader, number: number, length: number): Result | undefined {
-  if (IS_BROWSER_BUILD) return undefined;
   if (number === PUT && length === 1) return { kind: "put", revision: from.count<Revision>() };
   if (number !== RANGE || length !== 4) return undefined;
   const at = from.count<Revision>();

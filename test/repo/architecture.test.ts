@@ -351,7 +351,7 @@ describe("architecture", () => {
   test("every file in src is reachable from the package's entry points", () => {
     const entries = ["index.ts", "testing/index.ts", "cli/main.ts", "browser.ts", "ui/start.ts", "ui/main.tsx"];
     // The build for browsers uses this instead of a larger module.
-    const replacements = ["base/small-number-map.ts", "protocol/small-packr.ts"];
+    const replacements = ["protocol/small-packr.ts"];
     const reached = new Set([...entries, ...replacements].map((file) => `src/${file}`));
     // The loop also visits what is added to the set meanwhile.
     for (const file of reached) {

@@ -15,9 +15,10 @@ import { openNode } from "../../support/node.ts";
 import { binaryOf } from "../../support/registry.ts";
 
 const FILE = join(built(), "client.mjs");
-const GZIP_MAX = 57_200;
+/** Catches a library or a part of the server that is imported by mistake. It leaves room for ordinary changes. */
+const GZIP_MAX = 70_000;
 
-test("the bundle is at most 57.2 KB gzipped", () => {
+test("the bundle is at most 70 kB gzipped", () => {
   expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
 });
 
