@@ -1,7 +1,17 @@
 /**
  * The decisions of the autopilot about membership, as pure functions (docs/internals/decisions/0047 and 0051). Each
  * step is an ordinary membership change that the existing quorum commits. So a wrong guess about who is dead costs a
- * snapshot, and never a write.
+ * snapshot, and never a write. `test/unit/autopilot/testdata` has examples.
+ *
+ * The conditions of a member. Several can hold at once:
+ * - *silent*: it has no Raft connection to the leader, and its process sends no report (`silentMs`).
+ * - *lagging*: it has not caught up, and gets no snapshot. Its log may still grow (`laggingMs`).
+ * - *stalled*: it is lagging, and its log has not grown for `swapAfterMs` (`isStalled`).
+ * - *limping*: it responds, but keeps persisting entries much later than a quorum without it (`limp`, decision 81).
+ * - *unresponsive*: it has missed the heartbeats of the last 500 ms, even if its connection is open (`isUnresponsive`).
+ * - *overdue*: a learner that has been opening its data, or has made no progress, for 30 s (`isOverdue`).
+ * - *late*: it has called `close()`, and its time to wait for a successor is over (`isLate`).
+ * - *lost*: a voter that is disconnected or unresponsive, and whose swap is due within a minute (`isLost`).
  */
 import type { MemberId } from "../base/ids.ts";
 import { majority } from "../raft/quorum.ts";
@@ -37,7 +47,7 @@ export interface ObservedMember extends ObservedReplica {
   readonly isConnected: boolean;
   /** It is connected, or its process reports that it is still opening its data. */
   readonly isAlive: boolean;
-  /** For how long it has not been alive. Each new leader counts from 0. */
+  /** Each new leader counts from 0. */
   readonly silentMs: number;
   /** For how long it has been alive without a connection. Followers count too, so a new leader does not begin at 0. */
   readonly openingMs: number;
@@ -47,15 +57,12 @@ export interface ObservedMember extends ObservedReplica {
   readonly shutdownMs: number;
   /** It is connected, and follows the log closely. */
   readonly isCaughtUp: boolean;
-  /** For how long it has neither been caught up nor received a snapshot. */
   readonly laggingMs: number;
   /** For how long it has made no progress, although it has not caught up. */
   readonly stalledMs: number;
-  /** Set while it persists entries much later than a quorum without it. Never for the leader, which transfers instead. */
+  /** Never set for the leader, which transfers instead. */
   readonly limp?: Limp | undefined;
-  /** It has missed the last heartbeats, although its connection may still be open. */
   readonly isUnresponsive?: boolean | undefined;
-  /** It has called `close()`, and no longer waits for a successor. */
   readonly isLate?: boolean | undefined;
   /** It reports that a snapshot has not fit on its disk. */
   readonly isDiskFull?: boolean | undefined;
@@ -363,7 +370,6 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   return { kind: "idle", reason, settled: [...standbys, ...free].map(({ id }) => id) };
 }
 
-/** Whether this voter is soon swapped, unless it comes back. */
 function isLost({ swapAfterMs }: Policy, { isConnected, isUnresponsive, stalledMs }: ObservedMember): boolean {
   return (!isConnected || isUnresponsive === true) && swapAfterMs - stalledMs <= SWAP_WAIT_MS_MAX;
 }
