@@ -9,7 +9,7 @@ const SLOW_FOLDERS = /^test\/(e2e|compat|robustness|model-check|mutation)\//;
 
 /** vitest's own filter for tags would load each file before it skips its tests. See "Test suites" in CONTRIBUTING.md. */
 function suiteOf(file: string): string {
-  const [, tag] = /@module-tag (slow|nightly|alone)\b/.exec(readFileSync(file, "utf8")) ?? [];
+  const [, tag] = /@module-tag (short|slow|nightly|alone)\b/.exec(readFileSync(file, "utf8")) ?? [];
   return tag ?? (SLOW_FOLDERS.test(file) ? "slow" : "short");
 }
 
@@ -19,7 +19,9 @@ const files = ["test", "bench"].flatMap((top) =>
     .map((name) => `${top}/${name.replaceAll("\\", "/")}`),
 );
 
-// Node.js reads these certificates at each start, which takes longer than all else there. Tests start many processes, and none needs them.
+// Node.js reads these certificates at each start, which takes longer than all else there. Tests start many processes, and only
+// installers need them (test/support/installer-env.ts).
+if (process.env.NODE_EXTRA_CA_CERTS) process.env.QUORATE_INSTALLER_CA_CERTS = process.env.NODE_EXTRA_CA_CERTS;
 delete process.env.NODE_EXTRA_CA_CERTS;
 // quorate's texts say `npx quorate`, unless `quorate` is installed. The tests compare the texts of a machine where it is.
 process.env.PATH = `${resolve("test/support/bin")}${delimiter}${process.env.PATH}`;
@@ -28,6 +30,7 @@ delete process.env.npm_command;
 export default defineConfig({
   test: {
     tags: [
+      { name: "short", description: "a file that `npm test` runs, although its folder is slow" },
       { name: "slow", description: "a file that `npm test` leaves to `npm run test:all`" },
       { name: "nightly", description: "a file or a test that only `npm run test:nightly` runs" },
       { name: "alone", description: "a nightly file that needs the machine for itself, and runs after all others" },

@@ -130,6 +130,8 @@ const { pages, stale } = publishedPages();
 if (stale.length > 0) fail(`these lines would be false. Add them to scripts/published-pages.mjs:\n${stale.join("\n")}`);
 const release = { version, repository, changelog, pages };
 
+// Otherwise a test is skipped if it cannot install its packages.
+process.env.QUORATE_REQUIRE_INSTALLS = "1";
 if (isTrial) {
   tryOut(release, changes);
   process.exit();

@@ -15,7 +15,7 @@ import { guaranteeOf } from "./guarantees.ts";
 export type Probe =
   /** The Raft core alone, under the fault injection of test/unit/raft/chaos.ts. */
   | { readonly kind: "core"; readonly seeds: number; readonly first?: number }
-  /** A unit test, by file and title, for what random testing hits too rarely. */
+  /** A test, by its file and a pattern for its title. Each part between two ".*" must stand in that file. */
   | { readonly kind: "rule"; readonly file: string; readonly name: string }
   /** Model checking cases, by name. */
   | { readonly kind: "small"; readonly cases: readonly string[] }
@@ -105,7 +105,7 @@ async function smallProbe(names: readonly string[]): Promise<ProbeResult> {
   return { verdict: "ok", guarantee: "", message: "", seed: 0 };
 }
 
-interface Tested {
+export interface Tested {
   readonly testResults: readonly {
     readonly assertionResults: readonly {
       readonly fullName: string;
@@ -115,11 +115,16 @@ interface Tested {
   }[];
 }
 
-/** The second form is the lock engine's, the third a property's, the last two those of `expect(promise).resolves` and `.rejects`. */
-const BROKEN =
-  /^(Assertion|Invariant)Error|^StoreError: quorate: an invariant was violated: lock-|^Error: Property failed[\s\S]*\bGot (Assertion|Invariant)Error|^Error: promise (resolved|rejected) [\s\S]* instead of |^Error: expected \[Function\] to throw /;
+/** vitest's JSON report has the stack of an error. For a timeout, that is the stack of a placeholder. */
+const TIMEOUT = /^Error: (STACK_TRACE_ERROR|(Test|Hook) timed out)/;
+/** Thrown by the test itself, in a property, or by the promise of `expect(promise).resolves`. */
+const MALFORMED = /^(Error: Property failed[\s\S]*\bGot |Error: promise rejected ")?(Type|Reference)Error\b/;
 
-/** A failed expectation or a violated invariant is a verdict. Any other test failure is not. */
+/** Any failure counts, unless a busy machine explains it, or a mutant that uses a name which no longer exists. */
+export function killsMutant(failure: string): boolean {
+  return !TIMEOUT.test(failure) && !MALFORMED.test(failure);
+}
+
 function ruleProbe(file: string, name: string): ProbeResult {
   // The copy has no build, and these tests need none.
   const args = [
@@ -139,10 +144,11 @@ function ruleProbe(file: string, name: string): ProbeResult {
   const tests = (JSON.parse(stdout.slice(start)) as Tested).testResults.flatMap((each) => each.assertionResults);
   const run = tests.filter(({ status }) => status === "passed" || status === "failed");
   if (run.length === 0) return { verdict: "crash", guarantee: "", message: `no test "${name}" in ${file}`, seed: 0 };
-  const failed = run.find(({ status }) => status === "failed");
+  const failures = run.filter(({ status }) => status === "failed");
+  const failed = failures.find(({ failureMessages }) => killsMutant(failureMessages[0] ?? "")) ?? failures[0];
   if (failed === undefined) return { verdict: "ok", guarantee: "", message: "", seed: 0 };
   const message = failed.failureMessages[0] ?? "";
-  const verdict = BROKEN.test(message) ? "violation" : "crash";
+  const verdict = killsMutant(message) ? "violation" : "crash";
   return { verdict, guarantee: failed.fullName.trim(), message: message.split("\n")[0] ?? "", seed: 0 };
 }
 

@@ -6,6 +6,7 @@ import { fileURLToPath } from "node:url";
 import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { EtcdCluster } from "./etcd-cluster.ts";
 import { EtcdUsers } from "./etcd-users.ts";
+import { installerEnv } from "./installer-env.ts";
 
 const HERE = fileURLToPath(new URL("../compat/etcd-clients/", import.meta.url));
 /** The build cache of the programs. `npm ci` clears it. */
@@ -247,7 +248,7 @@ export async function enableAuth(cluster: EtcdCluster): Promise<void> {
 
 /** Gives what it printed. */
 function run(command: string, ...args: readonly string[]): string {
-  const { status, stdout, stderr, error } = spawnSync(command, args, { encoding: "utf8" });
+  const { status, stdout, stderr, error } = spawnSync(command, args, { encoding: "utf8", env: installerEnv() });
   if (status !== 0) throw new Error(`${command} ${args.join(" ")}: ${error?.message ?? stderr}`);
   return stdout;
 }
@@ -256,6 +257,7 @@ function fetch(command: string, ...args: readonly string[]): string {
   try {
     return run(command, ...args);
   } catch (error) {
+    if (process.env.QUORATE_REQUIRE_INSTALLS === "1") throw error;
     throw new Unreachable((error as Error).message);
   }
 }

@@ -4,6 +4,7 @@ import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "nod
 import { dirname, join } from "node:path";
 import { promisify, stripVTControlCharacters } from "node:util";
 import { MAIN } from "./cli.ts";
+import { installerEnv } from "./installer-env.ts";
 
 /** The project, with its build. */
 export const ROOT: string = join(dirname(MAIN), "../..");
@@ -16,7 +17,7 @@ const execute = promisify(execFile);
  */
 export async function run(cwd: string, command: string, ...args: readonly string[]): Promise<string> {
   // npm runs this test, so remove the variables that it sets for its children.
-  const env = Object.entries(process.env).filter(
+  const env = Object.entries(installerEnv()).filter(
     ([name]) => !/^(npm_(lifecycle|package|command|execpath)|VITEST)/.test(name),
   );
   const { stdout } = await execute(command, args, { cwd, env: Object.fromEntries(env) });

@@ -1,9 +1,7 @@
 /** Runtimes and tools that npm has as packages. They are installed once, into a folder that `npm ci` clears away. */
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { ROOT } from "./packages.ts";
+import { ROOT, run } from "./packages.ts";
 
 const CACHE = join(ROOT, "node_modules/.cache/quorate-packages");
 
@@ -11,7 +9,7 @@ const installs = new Map<string, Promise<string | undefined>>();
 
 /**
  * Installs packages such as `webpack@5.1.0`, and returns the directory with their `node_modules`. `undefined` if the
- * registry is unreachable, or has none for this machine.
+ * registry is unreachable, or has none for this machine. A release sets `QUORATE_REQUIRE_INSTALLS=1`: then this rejects with npm's error.
  */
 export function installed(...packages: readonly string[]): Promise<string | undefined> {
   const dir = join(CACHE, packages.join("+").replaceAll("/", "-"));
@@ -27,9 +25,14 @@ async function install(dir: string, packages: readonly string[]): Promise<string
   mkdirSync(own, { recursive: true });
   writeFileSync(join(own, "package.json"), "{}");
   const options = ["--no-audit", "--no-fund", "--ignore-scripts", "--no-package-lock", "--prefix", own];
-  const [status] = await once(spawn("npm", ["install", ...options, ...packages], { stdio: "ignore" }), "exit");
-  if (status === 0 && !existsSync(dir)) renameSync(own, dir);
-  rmSync(own, { recursive: true, force: true });
+  try {
+    await run(ROOT, "npm", "install", ...options, ...packages);
+    if (!existsSync(dir)) renameSync(own, dir);
+  } catch (error) {
+    if (!existsSync(dir) && process.env.QUORATE_REQUIRE_INSTALLS === "1") throw error;
+  } finally {
+    rmSync(own, { recursive: true, force: true });
+  }
   return existsSync(dir) ? dir : undefined;
 }
 

@@ -24,7 +24,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     "a target whose create-if-absent is not atomic is used",
     { in: "Catalog.#probe", find: "winners > 1", replace: "false" },
     "probe",
-    "a racy target",
+    "a.*racy.*target",
   ),
   target(
     "deletes-live-probe",
@@ -108,19 +108,19 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     "uploads-seal-again",
     "a restart uploads the data that the seal has",
     { in: "LogTail.continues", find: "this.reaches(0)", replace: "false" },
-    "of one replica copies nothing",
+    "of.*one replica.*copies nothing",
   ),
   restart(
     "lists-all-markers",
     "each start lists all markers",
     { in: "Catalog.contents", find: "backups[0]?.generation ?? 0", replace: "0" },
-    "of one replica copies nothing",
+    "of.*one replica.*copies nothing",
   ),
   restart(
     "adopts-unmarked-backups",
     "a cluster takes a target whose backups have no marker",
     { in: "ownershipOf", find: "newestUpload(contents) !== undefined", replace: "false" },
-    "which has no markers, is refused",
+    "which.*has no.*markers.*is refused",
   ),
   restart(
     "ignores-other-founder",
@@ -171,7 +171,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
       find: "states.push(state);",
       replace: "states.push({ ...state, index: object.index });",
     },
-    "had .seed [1-4].$",
+    "had .seed.*\\b[1-4]\\b",
     "backup-history",
   ),
   pilot(
@@ -215,7 +215,7 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     "publishes-aborted-upload",
     "the first part of an aborted upload gets the name of the whole object",
     { in: "Catalog.upload", find: "yield chunk;", replace: "yield chunk; if (signal.aborted) return;" },
-    "after a replica closes",
+    "after a replica.*closes",
     "interrupted-backups",
   ),
   backup(

@@ -78,19 +78,19 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     "unguarded",
     "the mirror changes a key that got its lease during the run",
     { in: "MirrorWriter.#commit", find: ", ...this.#guardsOf(guarded)", replace: "" },
-    "stops the mirror at a put",
+    "stops the mirror at.*a put",
   ),
   mirror(
     "unguarded-when-full",
     "a full transaction changes a held key",
     { in: "MirrorWriter.#sendAlone", find: "this.#send(guards, ops, call)", replace: "this.#send([], ops, call)" },
-    "stops the mirror at a transaction",
+    "stops the mirror at.*a transaction",
   ),
   mirror(
     "unguarded-when-large",
     "the largest value overwrites a held key",
     { in: "MirrorWriter.#sendAlone", find: "await this.#withLeases(writes, call)", replace: "writes" },
-    "stops the mirror at a value",
+    "stops the mirror at.*a value",
   ),
   mirror(
     "drops-guarded-write",
@@ -132,6 +132,6 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     "splits-transaction",
     "a transaction arrives in parts",
     { in: "byRevision", find: "last?.[0]?.kv.modRevision === event.kv.modRevision", replace: "last?.length === 0" },
-    "arrives whole if many wait",
+    "arrives whole if.*many wait",
   ),
 ];

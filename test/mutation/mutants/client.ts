@@ -169,7 +169,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     "job-revoked-late",
     "close() revokes the lease of a function that outlasts its wait",
     { in: "OpenSessions.#abandonJobs", find: "job.abort()", replace: "job.discard?.()" },
-    "stops waiting in time after close",
+    "stops waiting in time after.*close",
   ),
   job(
     "job-wait-restarts",

@@ -159,7 +159,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
       replace: "return await context.pause(timeoutMs);",
     },
     "ephemeral-key",
-    "the other one crashes",
+    "the other one.*crashes",
   ),
   concurrency(
     "present-drops-last",
@@ -250,14 +250,14 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     "finished work is reported as an error if the release gets no response",
     { in: "runHolding", find: '!StoreError.is(error, "CLUSTER_MISMATCH")', replace: "false" },
     "timeouts",
-    "withLock returns the result of finished work",
+    "withLock.*returns the result of finished work",
   ),
   concurrency(
     "lost-work-succeeds",
     "a release without a response hides that the session was lost",
     { in: "SharedLockHandle.release", find: "wasHeld && !this.isLost", replace: "true" },
     "timeouts",
-    "withLock reports a lost session",
+    "withLock.*reports a lost session",
   ),
   concurrency(
     "found-loss-forgotten",
@@ -385,7 +385,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     find: "? conditions :",
     replace: "? conditions.slice(0, 1) :",
   }),
-  sharedTest("rejects a name inside another", "names-nested", "one lock may have the names a and a/b", {
+  sharedTest("rejects.*a name inside another", "names-nested", "one lock may have the names a and a/b", {
     in: "namesOf",
     find: "[inner, other] of unique",
     replace: "[inner, other] of []",
@@ -406,12 +406,12 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     "job-not-awaited",
     "close() revokes the lease of a function that still runs",
     { in: "Session.startJob", find: "this.ended.aborted", replace: "true" },
-    "keeps the lock of withLock",
+    "keeps the lock of.*withLock",
   ),
   job(
     "job-starts-while-closing",
     "a function starts although close() has begun to release its lock",
     { in: "Session.startJob", find: "sessions.isClosing", replace: "false" },
-    "starts no function of withLock",
+    "starts no function of.*withLock",
   ),
 ];

@@ -52,7 +52,7 @@ export const KV_MUTANTS: readonly Mutant[] = [
     catalogue: ["B52"],
     what: "a compaction at the revision of a delete drops it, though a watch may still start there",
     edits: [{ in: "KeyIndex.firstKept", find: "this.mainOf(key, record) < at", replace: "true" }],
-    probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "a compaction at 7 keeps" },
+    probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "a compaction at.*7.*keeps" },
   },
   {
     id: "k-range-ends-early",
@@ -119,7 +119,7 @@ export const KV_MUTANTS: readonly Mutant[] = [
     id: "q-count-walks",
     what: "counting a queue visits all its keys",
     edits: [{ in: "isPlainCount", find: "access.countOnly !== true", replace: "true" }],
-    probe: handover("of the lock service is served in order"),
+    probe: handover("of.*the lock service.*is served in order"),
   },
   quota(
     "large-read",

@@ -78,13 +78,13 @@ export const PLATFORM_MUTANTS: readonly Mutant[] = [
     id: "leveldb-snapshot-is-held",
     what: "LevelDB compacts under the snapshot of a reader",
     edits: [{ in: "withBriefSnapshot", find: "void snapshot.close();", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "splits no key during a scrub" },
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "splits no key during.*a scrub" },
   },
   {
     id: "leveldb-implicit-snapshot",
     what: "an iterator gets a snapshot of its own from the binding",
     edits: [{ in: "NodeIterator.constructor", find: "{ ...options, snapshot }", replace: "options" }],
-    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "during a plain iterator" },
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "during.*a plain iterator" },
   },
   {
     id: "leveldb-reader-does-not-seek",
@@ -195,7 +195,7 @@ export const PLATFORM_MUTANTS: readonly Mutant[] = [
     id: "timer-error-uncaught",
     what: "an error in a timer of a member ends the process",
     edits: [{ in: "OwnedClock.#call", find: "this.onError(error)", replace: "throw error" }],
-    probe: { kind: "rule", file: "test/unit/server/timer-errors.test.ts", name: "an interval stops the member" },
+    probe: { kind: "rule", file: "test/unit/server/timer-errors.test.ts", name: "an interval.*stops the member" },
   },
   {
     id: "mount-trusts-subvolume-line",

@@ -272,7 +272,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     id: "pilot-forgets-handover",
     what: "a process forgets its handover when it gets the data directory",
     edits: [{ in: "throughStages", find: "handingOver !== undefined", replace: "false" }],
-    probe: { kind: "rule", file: "test/integration/autopilot.test.ts", name: "after its takeover, without a thread" },
+    probe: { kind: "rule", file: "test/integration/autopilot.test.ts", name: "after its takeover,.*without.*a thread" },
   },
   job(
     "job-holds-seal",
@@ -509,7 +509,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "runs-sealed",
     "a sealed directory without its target is ready",
     { in: "problemOf", find: "return claimFailure ?? endedReason(facts, search)", replace: "return undefined" },
-    "still stops an old disk that was sealed",
+    "still stops an old disk that was.*sealed",
   ),
   restart(
     "never-joins-in-place",
@@ -553,7 +553,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "other-token-recovers",
     "a replica with another cluster token recovers",
     { in: "recoverySourcesOf", find: "hasOtherToken(config.clusterToken, contents)", replace: "false" },
-    "another cluster token, with an empty disk",
+    "another cluster token, with.*an empty disk",
   ),
   restart(
     "resumes-recovery",
@@ -613,7 +613,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "hides-failed-upload",
     "a stop of all replicas has no error, although writes are in no backup",
     { in: "MemberHost.stop", find: "isLast && backups?.hasLedLast === true", replace: "false" },
-    "says so if the target is down",
+    "says so if.*the target is down",
   ),
   restart(
     "close-waits-again",
@@ -655,13 +655,13 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "recovers-old-disks",
     "`recover` takes the restored replicas",
     { in: "recoveryOf", find: "!isOutranked(each)", replace: "true" },
-    "at a replica takes the backups",
+    "at.*a replica.*takes the backups",
   ),
   rollback(
     "goes-on-from-seal",
     "replicas that have served go on from a seal, and repeat their tokens",
     { in: "continueAfterSeal", find: "member?.mayHaveServedUnchecked === true", replace: "false" },
-    "from a seal .?ahead of",
+    "from a seal.*ahead of",
   ),
   backup(
     "recovers-from-newer-target",

@@ -27,7 +27,7 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "seals-without-target",
     "the leader seals while the target accepts no writes",
     { in: "Backups.seal", find: "throw error;", replace: "" },
-    "does not seal while the target is full",
+    "does not seal while the target is.*full",
   ),
   generation(
     "exits-before-upload",
@@ -51,20 +51,20 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "skips-verification",
     "older backups are deleted for one that was not verified",
     { in: "Shipping.shipSnapshot", find: "await this.#readBack(snapshot);", replace: "" },
-    "a snapshot that is corrupt when it is read back",
+    "a snapshot.*that is corrupt when it is read back",
   ),
   pilot(
     "dates-replayed-entries",
     "entries from the WAL get the time of the start",
     { in: "Shipping.record", find: "index <= raftHost.lastIndexAtStart", replace: "false" },
-    "before a crash is refused",
+    "before.*a crash.*is refused",
     "going-back",
   ),
   pilot(
     "object-older-than-entry",
     "the name of a log object hides an entry from before the clock was set back",
     { in: "Shipping.shipLog", find: "Math.max(latest, entry.time)", replace: "latest" },
-    "set back 0 ms",
+    "set back.* 0.* ms",
     "going-back",
   ),
   restart(
@@ -77,13 +77,13 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "serves-with-foreign-target",
     "a cluster starts with the target of another",
     { in: "TargetGuard.#updateOwnership", find: "raftHost.fail(foreignTarget(ownership.why))", replace: "void 0" },
-    "which responds, is refused",
+    "which.*responds.*is refused",
   ),
   restart(
     "serves-before-target",
     "a cluster serves before its new target has responded",
     { in: "TargetGuard.waitReason", find: "this.#hasUsedTarget || this.contents !== undefined", replace: "true" },
-    "which is down at first, is refused",
+    "which.*is down at first.*is refused",
   ),
   restart(
     "stops-for-taken-target",
@@ -164,7 +164,7 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "ignores-seal",
     "a seal that the member has passed is no proof",
     { in: "RollbackCheck.#conflictIn", find: "backup.isSealed && applied.index >= backup.index", replace: "false" },
-    "from a seal .?behind",
+    "from a seal.*behind",
   ),
   rollback(
     "skips-read",
@@ -248,13 +248,13 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "misses-deleted-object",
     "a leader does not notice a missing object",
     { in: "Backups.#list", find: "without(expected, objects)", replace: "[]" },
-    "missing, a running leader",
+    "missing.*a running leader",
   ),
   backup(
     "never-scrubs",
     "a leader does not notice a corrupt object",
     { in: "Backups.#check", find: "await this.#verification.scrubIfDue(isAfterSeal)", replace: "{}" },
-    "corrupt, a clean stop",
+    "corrupt,.*a clean stop",
   ),
   backup(
     "seals-nearly-full-target",

@@ -523,7 +523,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     "holds-after-seal",
     "a member that serves nobody still holds requests",
     { in: "HeldRequests.#poll", find: "raftHost.rejection ??", replace: "" },
-    "fails at once when its member seals",
+    "fails at once when its member.*seals",
   ),
   pilot(
     "history-fills-small-machine",

@@ -305,7 +305,7 @@ export const STATE_MACHINE_MUTANTS: readonly Mutant[] = [
     id: "pilot-writes-after-seal",
     what: "the state machine applies writes after the seal",
     edits: [{ in: "StateMachine.#work", find: "endOf(this.generation)", replace: "undefined" }],
-    probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a seal" },
+    probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a.*seal" },
   },
   generation(
     "no-lock-delay",
@@ -340,6 +340,6 @@ export const STATE_MACHINE_MUTANTS: readonly Mutant[] = [
     id: "pilot-writes-after-rollback",
     what: "the state machine applies writes after the rollback check has stopped the cluster",
     edits: [{ in: "endOf", find: "rolledBackTo > 0", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a rollback" },
+    probe: { kind: "rule", file: "test/unit/state-machine/state-machine.test.ts", name: "no write after a.*rollback" },
   },
 ];

@@ -156,7 +156,7 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     id: "s-lost-end-unnoticed",
     what: "a start accepts a log whose last acknowledged record is gone",
     edits: [{ in: "recover", find: "mark.number > newest.number", replace: "false" }],
-    probe: { kind: "rule", file: "test/unit/storage/torn-writes.test.ts", name: "a last record of 400 bytes" },
+    probe: { kind: "rule", file: "test/unit/storage/torn-writes.test.ts", name: "a last record of.*400.*bytes" },
   },
   {
     id: "ttl-replace-known",

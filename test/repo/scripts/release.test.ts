@@ -69,7 +69,8 @@ function smallProject() {
   for (const folder of ["scripts", "src/base"]) mkdirSync(join(clone, folder), { recursive: true });
   for (const file of ["scripts/release.mjs", "scripts/published-pages.mjs", "src/base/version.ts"])
     cpSync(file, join(clone, file));
-  const scripts = { "release:check": "echo checked", "release:package": "echo tried" };
+  const strict = 'node -e "assert(process.env.QUORATE_REQUIRE_INSTALLS)"';
+  const scripts = { "release:check": `${strict} && echo checked`, "release:package": `${strict} && echo tried` };
   write("package.json", JSON.stringify({ name: "small", version: "0.1.0", scripts }));
   write("CHANGELOG.md", "# Changelog\n\n## Unreleased\n\n- The first line.\n");
   commit();
