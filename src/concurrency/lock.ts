@@ -52,6 +52,12 @@ const EXCLUSIVE = { permits: undefined, waits: true } as const;
 const RERUN_BACKOFF_MS = 100;
 /** If a leader's function runs this long before a `NO_SPACE`, the store has had space in between. */
 const HAD_SPACE_MS = 60_000;
+/**
+ * A function may delete its own key while it cleans up after an error. That looks like a loss which a fence has shown first.
+ * But real losses rarely end this many short runs in a row.
+ */
+const KEYLESS_RUNS_MAX = 3;
+const SHORT_RUN_MS = 60_000;
 
 function waitOf({ signal, timeoutMs }: LockOptions, kind: QueueKind, names: readonly Uint8Array[]): ContextOptions {
   return { signal, timeoutMs, what: () => `the wait for ${queueText(kind, names)}` };
@@ -373,6 +379,7 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
  * again, and `fn` runs again. The same happens if `fn` throws an error that an outage can cause, such as `NO_LEADER`,
  * `SESSION_LOST`, `TOO_MANY_REQUESTS` or `DEADLINE_EXCEEDED`. That includes the timeout of a wait for a busy lock.
  * It also happens if `fn` throws because a fence has shown the loss first. The client logs a warning with the cause.
+ * If three runs in a row end that way, each within a minute, `fn` probably deletes its own key. This call then throws its error.
  *
  * If the campaign or `fn` fails with `NO_SPACE`, this logs a warning, and campaigns again with a backoff. `timeoutMs`
  * limits each wait, for the leadership or for space.
@@ -415,7 +422,7 @@ export async function withLeadership<T>(
       const hasRun = last !== undefined;
       await using leadership: LockHandle = await campaign(context).catch(hasRun ? throwAfterJob : throwForCaller);
       if (!leadership.startJob()) throw forCaller(closing(), hasRun ? "unknown" : "rejected");
-      last = await runAsLeader(leadership, fn, options.signal, who);
+      last = await runAsLeader(leadership, fn, options.signal, who, last);
     } while (waitsForSpace && last.kind === "noSpace" && last.durationMs < HAD_SPACE_MS);
   }
   return last.result;
@@ -424,7 +431,8 @@ export async function withLeadership<T>(
 /** How a run of a leader's function has ended. Unless it has finished, the function runs again. */
 type Run<T> =
   | { readonly kind: "finished"; readonly result: T }
-  | { readonly kind: "interrupted" }
+  /** `keylessRuns`: how many short runs in a row have thrown an error that only the missing key at the release explains. */
+  | { readonly kind: "interrupted"; readonly keylessRuns: number }
   | { readonly kind: "noSpace"; readonly error: StoreError; readonly durationMs: number };
 
 async function runAsLeader<T>(
@@ -432,10 +440,12 @@ async function runAsLeader<T>(
   fn: (leadership: LockHandle) => Promise<T> | T,
   signal: AbortSignal | undefined,
   who: string,
+  previous: Run<T> | undefined,
 ): Promise<Run<T>> {
   const { client } = leadership.session;
   const { clock, sessions } = client.host;
   const startedAt = clock.now();
+  let keylessRuns = 0;
   const warnOfRerun = (why: string): void => {
     const isEnding = signal?.aborted === true || sessions.isClosing || client.host.closed.aborted;
     if (!isEnding) client.host.warn(`${who} campaigns again, because ${why}`, "rerun", who);
@@ -450,17 +460,21 @@ async function runAsLeader<T>(
   } catch (error) {
     if (signal?.aborted === true) throw error;
     if (sessions.isClosing && !leadership.isReleased) throw interrupted(error);
-    if (StoreError.is(error, "NO_SPACE")) return { kind: "noSpace", error, durationMs: clock.now() - startedAt };
+    const durationMs = clock.now() - startedAt;
+    if (StoreError.is(error, "NO_SPACE")) return { kind: "noSpace", error, durationMs };
     const isLost = leadership.isLost || StoreError.is(error, "SESSION_LOST");
     const mayRunAgain = (isLost && !leadership.isReleased) || isRetryable(error, client);
-    if (!mayRunAgain && !(await releaseShowsLoss(leadership, signal))) throw error;
+    if (!mayRunAgain) {
+      if (durationMs < SHORT_RUN_MS) keylessRuns = 1 + (previous?.kind === "interrupted" ? previous.keylessRuns : 0);
+      if (keylessRuns === KEYLESS_RUNS_MAX || !(await releaseShowsLoss(leadership, signal))) throw error;
+    }
     const hasFailed = !isAbortBy(leadership.signal, error);
     warnOfRerun(hasFailed ? `its function has failed: ${messageOf(error)}` : lossText(leadership));
     // Back off: `fn` may depend on another session that is permanently lost, and would then fail again immediately.
     using context = new ClientCallContext(client, { signal });
     await context.pause(RERUN_BACKOFF_MS);
   }
-  return { kind: "interrupted" };
+  return { kind: "interrupted", keylessRuns };
 }
 
 /** A fence can tell the function of a loss before the handle knows of it. The release finds out whether the key was gone. */

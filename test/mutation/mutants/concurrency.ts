@@ -197,6 +197,13 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     "campaigns again if a fence shows",
   ),
   concurrency(
+    "lead-repeats-failed-job",
+    "a job that deletes its own key and fails runs for ever",
+    { in: "runAsLeader", find: "keylessRuns === KEYLESS_RUNS_MAX", replace: "false" },
+    "lock",
+    "deletes its own key",
+  ),
+  concurrency(
     "lead-silent-rerun",
     "a leader's function runs again after an error, without a warning",
     { in: "runAsLeader", find: "!isAbortBy(leadership.signal, error)", replace: "false" },

@@ -251,6 +251,25 @@ describe("withLeadership", () => {
     expect(seen).toEqual([{ succeeded: false, aborted: false }]);
   });
 
+  test.each([
+    { runs: "short short short short", last: 3 },
+    { runs: "short short outage short short short short", last: 6 },
+    { runs: "short short long short short short short", last: 6 },
+  ])("a job that deletes its own key fails at the third short run in a row: $runs", async ({ runs, last }) => {
+    const stage = await Stage.open(467);
+    const { client } = await stage.client();
+    let count = 0;
+    const leading = withLeadership(client, "job/leader", async () => {
+      const run = runs.split(" ")[count++];
+      if (run === undefined) return "never failed";
+      if (run === "outage") throw new StoreError("NO_LEADER");
+      if (run === "long") await sleep(client.host.clock, 60_000);
+      await client.delete("job/", { prefix: true });
+      throw new Error(`run ${count} has failed`);
+    });
+    expect(await stage.world.settle(leading.catch(String), 120_000)).toBe(`Error: run ${last} has failed`);
+  });
+
   test("many lost leaderships get ten warnings, and one for the rest", async () => {
     const warnings: string[] = [];
     const log = { debug() {}, info() {}, error() {}, warn: (_: object, text: string) => void warnings.push(text) };
