@@ -4,6 +4,8 @@ import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
 import { built } from "../../support/build.ts";
 import { openNode } from "../../support/node.ts";
+import { run } from "../../support/packages.ts";
+import { nodeOf } from "../../support/registry.ts";
 
 const other: typeof import("../../../src/browser.ts") = await import(
   pathToFileURL(join(built(), "client.node.mjs")).href
@@ -26,4 +28,22 @@ test("a fence of one entry point keeps its namespace in a transaction of the oth
   await using lock = await other.acquireLock(client.namespace("app/"), "locks/a");
   expect(await client.txn().if(lock.isOwner()).commit()).toMatchObject({ succeeded: true });
   await expect(client.namespace("ada/").txn().if(lock.isOwner()).commit()).rejects.toThrow("outside the namespace");
+});
+
+test("the client of quorate/client takes about as much memory as that of quorate", { tags: ["nightly"] }, async ({
+  skip,
+}) => {
+  const node = (await nodeOf("24.24.0")) ?? skip("needs Node.js 24 from npm's registry");
+  const { clientUrl } = await openNode({ listenClientUrl: "ws://127.0.0.1:0" });
+  const peakOf = async (entry: string): Promise<number> => {
+    const program = `import { connect } from "./${entry}";
+      const client = await connect({ endpoints: ["${clientUrl}"], timeoutMs: 60_000 });
+      await client.put("key", "value");
+      const read = async () => { for (let i = 0; i < 3_000; i++) await client.get("key"); };
+      await Promise.all(Array.from({ length: 100 }, read));
+      console.log(process.resourceUsage().maxRSS);
+      await client.close();`;
+    return Number(await run(built(), node, "--input-type=module", "-e", program));
+  };
+  expect((await peakOf("client.node.mjs")) / (await peakOf("index.mjs"))).toBeLessThan(1.3);
 });
