@@ -62,6 +62,8 @@ export interface ObservedMember extends ObservedReplica {
   readonly stalledMs: number;
   /** Never set for the leader, which transfers instead. */
   readonly limp?: Limp | undefined;
+  /** It has limped, and has since been caught up for long enough to vote for its zone. */
+  readonly hasRecovered?: boolean | undefined;
   readonly isUnresponsive?: boolean | undefined;
   readonly isLate?: boolean | undefined;
   /** It reports that a snapshot has not fit on its disk. */
@@ -148,7 +150,7 @@ const SWAP_WAIT_MS_MAX = 60_000;
 
 const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
-/** Such a replica is the last choice for a copy or a vote, whatever its zone is. */
+/** Such a replica is the last choice for a copy or a vote. One that has only limped may still vote for its zone. */
 const isUnreliable = (replica: ObservedReplica): boolean => isCrashLooping(replica) || replica.hasLimped === true;
 /** Such a learner may stay while it creates its data. But its disk may hang, so nothing waits for it. */
 const isOverdue = ({ openingMs, stalledMs }: ObservedMember): boolean =>
@@ -211,8 +213,8 @@ export function decide(policy: Policy, observation: Observation): Decision {
 /** Whether time alone may soon change the decision. */
 export function dependsOnTime({ stabilizationMs }: Policy, { members }: Observation): boolean {
   return members.some(
-    ({ isCaughtUp, isUnresponsive, shutdown, ageMs }) =>
-      !isCaughtUp || isUnresponsive || shutdown !== "no" || ageMs < stabilizationMs,
+    ({ isCaughtUp, isUnresponsive, shutdown, ageMs, hasLimped, hasRecovered }) =>
+      !isCaughtUp || isUnresponsive || shutdown !== "no" || ageMs < stabilizationMs || (hasLimped && !hasRecovered),
   );
 }
 
@@ -304,7 +306,8 @@ function replaceVoters(policy: Policy, observation: Observation, groups: Groups)
 
 /** Swaps a voter that works now, if it keeps crashing, if it limps, or if its zone has too many votes. */
 function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change | undefined {
-  const sound = standbys.filter((standby) => standby.ageMs >= policy.stabilizationMs && !isUnreliable(standby));
+  const stable = standbys.filter((standby) => standby.ageMs >= policy.stabilizationMs && !isCrashLooping(standby));
+  const sound = stable.filter(({ hasLimped }) => !hasLimped);
   const swap = (voter: ObservedMember, among: readonly ObservedMember[], reason: string): Change | undefined => {
     const others = staying.filter((other) => other !== voter);
     const promote = successors(among, others, 1);
@@ -316,7 +319,8 @@ function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change
   const limping = voters.find(({ limp }) => limp !== undefined);
   if (limping !== undefined) return swap(limping, sound, limps(limping));
   const voter = crowded(voters).find(({ isLeader }) => !isLeader);
-  return voter && swap(voter, sound.filter(betterZone(voters)), `the loss of ${voter.zone} would stop the cluster`);
+  const healthy = stable.filter(({ hasLimped, hasRecovered }) => !hasLimped || hasRecovered);
+  return voter && swap(voter, healthy.filter(betterZone(voters)), `the loss of ${voter.zone} would stop the cluster`);
 }
 
 /** The standbys that should get a vote beside these voters. Within a zone, the one that has run longest is best. */
@@ -392,7 +396,10 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
   const first = missing > 0 ? spread(ranked, kept, missing, isLastResort) : ranked.filter(improves).slice(0, 1);
   const others = ranked.filter((each) => !first.includes(each));
   // The standbys are spread only among themselves, so that the newest replica is always one of them.
-  return [...first, ...spread(others, [], policy.standbys, isLastResort)];
+  const wanted = [...first, ...spread(others, [], policy.standbys, isLastResort)];
+  // Only a learner can show that it no longer limps. Its copy may be slow, so it comes last.
+  const mayImprove = (each: Candidate): boolean => !isCrashLooping(each) && betterZone(voters)(each);
+  return missing > 0 || wanted.some(mayImprove) ? wanted : [...wanted, ...others.filter(mayImprove).slice(0, 1)];
 }
 
 /** A learner that keeps lagging does not count, or no other replica would ever get a copy. */

@@ -2,7 +2,7 @@
 import { messageOf } from "../base/errors.ts";
 import type { MemberId, Term } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
-import type { Logger } from "../platform/log.ts";
+import { type Logger, NO_ZONE_TOLERANCE } from "../platform/log.ts";
 import type { AutopilotStep } from "../protocol/responses.ts";
 import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
@@ -32,7 +32,7 @@ import {
 } from "./decide.ts";
 import { Observer, type Shortage, type Sight } from "./observer.ts";
 import type { Plan, Report } from "./report.ts";
-import { zoneTolerance } from "./zones.ts";
+import { crowded, zoneTolerance } from "./zones.ts";
 
 /** Timeouts are checked this often. */
 export const TICK_MS = 250;
@@ -54,6 +54,8 @@ const REPLACEMENT_INTERVAL_MS = 60_000;
  */
 const BACKOFF_MAX = 3;
 const BACKOFF_RESET_MS = 600_000;
+/** A deploy or a drain may leave a quorum in one zone for a while. The leader warns after this time. */
+const ZONE_WARNING_MS = 300_000;
 /** The status has this many of the last steps. */
 const STEPS_MAX = 16;
 /** The status names at most this many spares. */
@@ -100,6 +102,8 @@ export class Executor {
   #sealedAt: number | undefined;
   /** The commit index at the last run as the leader. */
   #lastCommit = 0;
+  /** Set while this leader sees a quorum of the voters in one of several zones. */
+  #crowding: { readonly term: Term; readonly since: number; hasWarned: boolean } | undefined;
 
   constructor(options: ExecutorOptions) {
     this.#options = options;
@@ -160,7 +164,9 @@ export class Executor {
     // A compaction keeps the tombstones at its own revision. Only a later write lets the next one remove them.
     const { compactRevision, revision, compactionPending } = raftHost.machine;
     const awaitWrite = compactRevision === revision && !compactionPending ? keptOutByHistory : [];
-    this.isIdle = isLogIdle && !isCompacting && decision.kind === "idle" && !dependsOnTime(policy, observation);
+    this.#warnOfCrowdedZone(members, reports, term);
+    const isTimeoutRunning = dependsOnTime(policy, observation) || this.#crowding?.hasWarned === false;
+    this.isIdle = isLogIdle && !isCompacting && decision.kind === "idle" && !isTimeoutRunning;
     const hasZones = reports.some(({ zone }) => zone !== undefined);
     const plan = planOf(policy, observation, decision, hasZones);
     return {
@@ -178,6 +184,25 @@ export class Executor {
         otherClusters: [],
       },
     };
+  }
+
+  /** The autopilot cannot move a replica, so only the operator can help. A single voter or a single zone is a choice. */
+  #warnOfCrowdedZone(members: Observation["members"], reports: readonly Report[], term: Term): void {
+    const { clock, log } = this.#options;
+    const voters = crowded(members.filter(({ isLearner }) => !isLearner));
+    const zone = voters[0]?.zone;
+    const inZone = voters.filter((voter) => voter.zone === zone);
+    if (inZone.length < 2 || !reports.some((report) => report.zone !== undefined && report.zone !== zone)) {
+      this.#crowding = undefined;
+      return;
+    }
+    if (this.#crowding?.term !== term) this.#crowding = { term, since: clock.now(), hasWarned: false };
+    if (this.#crowding.hasWarned || clock.now() - this.#crowding.since < ZONE_WARNING_MS) return;
+    this.#crowding.hasWarned = true;
+    const reason =
+      `${zone} has the voters ${namesOf(inZone)}. Run healthy replicas in at least three zones, and the votes move by ` +
+      "themselves. In Kubernetes, a rolling restart spreads the pods again after a drain";
+    log.warn({ check: "NoZoneFailureTolerance", reason }, NO_ZONE_TOLERANCE);
   }
 
   /** Each member keeps what must outlive a leader change. */

@@ -54,8 +54,16 @@ interface Process {
   shutdownAt: number;
   /** When its predecessors were found to have crashed. */
   readonly crashedAt: readonly number[];
-  /** When it was last seen to limp, or to stall as a voter. */
-  limpedAt?: number;
+  lastLimp?: LastLimp;
+}
+
+interface LastLimp {
+  /** When the process was last seen to limp, or to stall as a voter. */
+  readonly at: number;
+  /** Its member id then. A swapped voter comes back under a new id, so each id counts once. */
+  readonly id: MemberId;
+  /** For how long it must be healthy until it has recovered. */
+  readonly recoveryMs: number;
 }
 
 interface KnownMember {
@@ -74,6 +82,8 @@ interface CatchUpRound {
   progress: Progress;
   progressAt: number;
   laggingSince: number;
+  /** When it was last seen not to be caught up. */
+  behindAt: number;
   isCaughtUp: boolean;
 }
 
@@ -81,6 +91,10 @@ interface CatchUpRound {
 const CRASH_MEMORY_MS = 600_000;
 /** A spare writes no log, so nothing shows whether it still limps. It gets another chance after this time. */
 const LIMP_MEMORY_MS = 600_000;
+/** Twice the time in which a limp is detected. It doubles for each new limp, so that a vote does not move back and forth. */
+const RECOVERY_MS = 30_000;
+/** After this time without a limp, that backoff ends. It must outlast the longest wait for a vote. */
+const RECOVERY_RESET_MS = 2 * LIMP_MEMORY_MS;
 
 const keyOf = ({ name, peerUrl }: Report): string => `${name} ${peerUrl}`;
 
@@ -137,17 +151,23 @@ export class Observer {
     for (const { id, isLearner } of stalled) {
       const known = this.#members.get(id);
       if (known === undefined) continue;
-      if (!isLearner) this.#recordLimp(known, now);
+      if (!isLearner) this.#recordLimp(id, known, now);
       else if (known.openingSince !== undefined) {
         known.openingSince = Math.min(known.openingSince, now - LEARNER_TIMEOUT_MS);
       }
     }
   }
 
-  #recordLimp(known: KnownMember, now: number): void {
+  #recordLimp(id: MemberId, known: KnownMember, now: number): void {
     const report = known.process?.report;
     const current = report && this.#processes.get(keyOf(report));
-    if (current !== undefined && current.report.startedAt === report?.startedAt) current.limpedAt = now;
+    if (current === undefined || current.report.startedAt !== report?.startedAt) return;
+    const last = current.lastLimp;
+    let recoveryMs = RECOVERY_MS;
+    if (last !== undefined && now - last.at < RECOVERY_RESET_MS) {
+      recoveryMs = last.id === id ? last.recoveryMs : Math.min(2 * last.recoveryMs, LIMP_MEMORY_MS);
+    }
+    current.lastLimp = { at: now, id, recoveryMs };
   }
 
   #recordProcess(report: Report, reports: readonly Report[], now: number): void {
@@ -174,7 +194,7 @@ export class Observer {
       const isConnected = isLeader || sight.isConnectedTo(id);
       const progress = isLeader ? undefined : sight.progressOf(id);
       const round = progress && this.#updateRound(known, progress, isConnected, sight);
-      if (progress?.limp !== undefined) this.#recordLimp(known, now);
+      if (progress?.limp !== undefined) this.#recordLimp(id, known, now);
       const shutdown: Shutdown = process?.report.shutdown ?? "no";
       return {
         ...member,
@@ -190,6 +210,7 @@ export class Observer {
         laggingMs: round === undefined ? 0 : Math.max(0, now - round.laggingSince),
         stalledMs: round === undefined ? 0 : Math.max(0, now - round.progressAt),
         limp: progress?.limp,
+        hasRecovered: progress?.limp === undefined && hasRecovered(process?.lastLimp, round?.behindAt ?? since, now),
         isUnresponsive: progress?.isUnresponsive,
         isLate: process?.report.isLate,
         isDiskFull: process?.report.isDiskFull,
@@ -228,7 +249,15 @@ export class Observer {
   ): CatchUpRound {
     // A round of an earlier term says nothing.
     if (known.round === undefined || known.round.progressAt < since) {
-      known.round = { goal: commit, startedAt: now, progress, progressAt: now, laggingSince: now, isCaughtUp: false };
+      known.round = {
+        goal: commit,
+        startedAt: now,
+        progress,
+        progressAt: now,
+        laggingSince: now,
+        behindAt: now,
+        isCaughtUp: false,
+      };
     }
     const { round } = known;
     const { match, snapshotChunks } = progress;
@@ -237,12 +266,17 @@ export class Observer {
       Object.assign(round, { isCaughtUp: isQuick || match >= commit, goal: commit, startedAt: now });
     } else if (!isQuick) round.isCaughtUp = false;
     round.isCaughtUp &&= isConnected;
+    if (!round.isCaughtUp) round.behindAt = now;
     // A snapshot that starts again counts from 0. The end of a failed one is no progress.
     const isCopying = snapshotChunks > 0 && snapshotChunks !== round.progress.snapshotChunks;
     if (round.isCaughtUp || isCopying) round.laggingSince = now;
     if (round.laggingSince === now || match > round.progress.match) Object.assign(round, { progress, progressAt: now });
     return round;
   }
+}
+
+function hasRecovered(limp: LastLimp | undefined, behindAt: number, now: number): boolean {
+  return limp !== undefined && now - Math.max(limp.at, behindAt) >= limp.recoveryMs;
 }
 
 function traitsOf(process: Process | undefined, url: string | undefined, now: number) {
@@ -252,6 +286,6 @@ function traitsOf(process: Process | undefined, url: string | undefined, now: nu
     startedAt,
     ageMs: now - (process?.since ?? now),
     crashes: process?.crashedAt.filter((at) => now - at < CRASH_MEMORY_MS).length ?? 0,
-    hasLimped: now - (process?.limpedAt ?? -Infinity) < LIMP_MEMORY_MS,
+    hasLimped: now - (process?.lastLimp?.at ?? -Infinity) < LIMP_MEMORY_MS,
   };
 }

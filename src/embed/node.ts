@@ -10,6 +10,7 @@ import {
   BACKUP_FAILED,
   GOING_BACK,
   type Logger,
+  NO_ZONE_TOLERANCE,
   NOT_READY,
   QUOTA_EXCEEDED,
   QUOTA_NEAR,
@@ -52,7 +53,7 @@ function withOwnCommand(error: unknown): unknown {
   return new StoreError(code, { outcome, message, cause, details: { ...details, command } });
 }
 
-const WITH_REASON: ReadonlySet<string> = new Set([NOT_READY, QUOTA_NEAR, QUOTA_EXCEEDED]);
+const WITH_REASON: ReadonlySet<string> = new Set([NOT_READY, QUOTA_NEAR, QUOTA_EXCEEDED, NO_ZONE_TOLERANCE]);
 
 /**
  * The default logger. `Node.open` waits for its peers indefinitely, so it must not wait silently. A member must not

@@ -17,6 +17,7 @@ export const NOT_READY = "this replica is not ready";
 export const BACKUP_FAILED = "the backup has failed";
 export const QUOTA_NEAR = "the store is near its quota, at which writes will be rejected";
 export const QUOTA_EXCEEDED = "quota exceeded: writes are rejected";
+export const NO_ZONE_TOLERANCE = "for five minutes, the loss of one zone would have stopped the cluster";
 export const GOING_BACK = "the cluster goes back in time";
 export const SECOND_CLUSTER =
   "found a second cluster: stop one of them (docs/operations/troubleshooting.md#split-brain)";

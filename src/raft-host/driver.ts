@@ -114,6 +114,8 @@ export class Driver {
   #transfer: { readonly from: MemberId; readonly term: Term } | undefined;
   /** Set while this member leads. */
   #leading: { readonly detector: LimpDetector; readonly slowLeader: SlowLeader } | undefined;
+  /** Outlives `#leading`. */
+  #failedProbations = 0;
   #stopped = false;
   readonly #commitUpdateDelay: CommitUpdateDelay;
   readonly #batchDelay: BatchDelay;
@@ -526,7 +528,14 @@ export class Driver {
     // The last write was this member's vote for itself.
     const wasFast = this.#lastWriteMs < detector.leaderSlowMs;
     const predecessor = wasFast && this.#transfer?.term === status.term - 1 ? this.#transfer.from : undefined;
-    const slowLeader = new SlowLeader({ id: status.id, detector, electionTimeoutMs, since, predecessor });
+    const slowLeader = new SlowLeader({
+      id: status.id,
+      detector,
+      electionTimeoutMs,
+      since,
+      predecessor,
+      failedProbations: this.#failedProbations,
+    });
     this.#leading = { detector, slowLeader };
   }
 
@@ -543,7 +552,9 @@ export class Driver {
     const { detector, slowLeader } = this.#leading;
     const status = raft.status();
     detector.tick(now, status);
-    if (!slowLeader.shouldTransfer(now, writingMs) || status.leadTransferee !== undefined) return;
+    const shouldTransfer = slowLeader.shouldTransfer(now, writingMs);
+    this.#failedProbations = slowLeader.failedProbations;
+    if (!shouldTransfer || status.leadTransferee !== undefined) return;
     const best = bestTransferee(status, detector);
     if (best === undefined || !raft.transferLeader(best)) return;
     slowLeader.onAttempt(now);

@@ -26,7 +26,7 @@ const ITERATIONS_MIN = 5;
 const BULK_BYTES_PER_MS = 4_000;
 /** A member limps from this score on, until its score is 0. */
 const LIMP_AFTER_MS = 15_000;
-/** A sample counts for the time since the last one, up to this limit. So rare writes are enough, but a single stall is not. */
+/** A sample counts for the time since the last one. A slow one has this limit, so that a single stall is no limp. */
 const SAMPLE_MS_MAX = 2_500;
 /** Other samples count this much more than slow ones. So a member must be slow for over two thirds of the time. */
 const RECOVERY_FACTOR = 2;
@@ -155,10 +155,10 @@ export class LimpDetector {
       if (!isLate && match < entry.index) return;
       const isBulkLoad = sentBytes - member.sample.sentBytes >= BULK_BYTES_PER_MS * (now - startedAt);
       const isSlow = isLate && !isBulkLoad;
-      const weightMs = Math.min(now - member.last.at, SAMPLE_MS_MAX);
+      const intervalMs = now - member.last.at;
       member.scoreMs = isSlow
-        ? Math.min(member.scoreMs + weightMs, LIMP_AFTER_MS)
-        : Math.max(member.scoreMs - RECOVERY_FACTOR * weightMs, 0);
+        ? Math.min(member.scoreMs + Math.min(intervalMs, SAMPLE_MS_MAX), LIMP_AFTER_MS)
+        : Math.max(member.scoreMs - RECOVERY_FACTOR * intervalMs, 0);
       member.last = { index: entry.index, at: now, isSlow };
       member.sample = undefined;
       if (member.scoreMs === LIMP_AFTER_MS && member.limp === undefined) {

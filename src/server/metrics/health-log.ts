@@ -29,7 +29,8 @@ export class HealthLog {
       this.#logged = new Map();
       return;
     }
-    const found = checkHealth(members);
+    // The autopilot logs this one, because only it knows the zones.
+    const found = checkHealth(members).filter(({ id }) => id !== "NoZoneFailureTolerance");
     const now = new Map(found.map((issue) => [`${issue.id} ${issue.text}`, issue]));
     for (const [key, { id, text, action, command, on }] of now) {
       if (!this.#logged.has(key)) log.warn({ check: id, action, command, on }, text);

@@ -196,7 +196,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   modelled(
     "promotes-looping",
     "a standby that keeps crashing gets the vote of another such replica",
-    { in: "moveVote", find: "&& !isUnreliable(standby)", replace: "" },
+    { in: "moveVote", find: "&& !isCrashLooping(standby)", replace: "" },
     "no-better-standby",
   ),
   modelled(
@@ -286,8 +286,33 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   gray(
     "next-leader-forgets",
     "the next leader does not know who has limped",
-    { in: "Observer.recordStalled", find: "this.#recordLimp(known, now)", replace: "void 0" },
+    { in: "Observer.recordStalled", find: "this.#recordLimp(id, known, now)", replace: "void 0" },
     "for the sake of its zone",
+  ),
+  gray(
+    "zone-without-standby",
+    "a replica that has limped gets no copy for its zone",
+    { in: "wantedLearners", find: "wanted.some(mayImprove)", replace: "true" },
+    "although the cluster is idle",
+  ),
+  gray(
+    "zone-without-vote",
+    "a replica that has recovered gets no vote for its zone",
+    { in: "moveVote", find: "|| hasRecovered", replace: "" },
+    "although the cluster is idle",
+  ),
+  gray(
+    "vote-flaps",
+    "a replica that limps again and again gets its vote back as soon each time",
+    { in: "Observer.#recordLimp", find: "2 * last.recoveryMs", replace: "last.recoveryMs" },
+    "waits longer each time",
+  ),
+  pilot(
+    "idle-leader-never-warns",
+    "an idle leader does not warn of a zone with a quorum",
+    { in: "Executor.run", find: "this.#crowding?.hasWarned === false", replace: "false" },
+    "warns once",
+    "zone-warning",
   ),
   gray(
     "standby-stays",

@@ -424,8 +424,14 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   gray(
     "long-probation",
     "a healthy transferee stays on probation",
-    { in: "SlowLeader.shouldTransfer", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
+    { in: "SlowLeader.#updateProbation", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
     "a while after",
+  ),
+  gray(
+    "probation-never-doubles",
+    "a member forgets its failed probations with each term",
+    { in: "Driver.#beginLeading", find: "this.#failedProbations", replace: "0" },
+    "less and less often",
   ),
   gray(
     "transfer-to-slow-quorum",

@@ -136,14 +136,27 @@ describe("a leader that limps", () => {
     expect(cluster.names.filter((name) => name !== leader)).toContain(cluster.leader);
   });
 
-  test.for([900, 1_500])("stays if it has become slow by leading (%i ms)", async (ms) => {
+  test.for([900, 1_500])("stays for a minute if it has become slow by leading (%i ms)", async (ms) => {
     const rig = await started(7, THREE);
     keepWriting(rig, "a");
     rig.world.clock.every(100, () => {
       for (const host of THREE) setSyncMs(rig, host, host === rig.replicas.leader ? ms : undefined);
     });
-    await rig.world.runFor(70_000);
+    await rig.world.runFor(60_000);
     expect(transfersOf(rig)).toHaveLength(1);
+    await rig.until(() => transfersOf(rig).length === 2, 20_000);
+  });
+
+  test("transfers less and less often if each leader is slow", async () => {
+    const rig = await started(7, THREE);
+    keepWriting(rig, "a", 2_000);
+    rig.world.clock.every(100, () => {
+      for (const host of THREE) setSyncMs(rig, host, host === rig.replicas.leader ? 900 : undefined);
+    });
+    await rig.world.runFor(420_000);
+    const { length } = transfersOf(rig);
+    await rig.world.runFor(240_000);
+    expect(transfersOf(rig).length - length).toBeLessThanOrEqual(2);
   });
 
   test("gives back a leadership that it got while it was slow", async () => {
@@ -252,22 +265,58 @@ describe("a follower that limps", () => {
     await rig.ready(15_000);
     expect(rig.replicas.voters).toEqual(THREE);
   });
+});
 
-  test("does not get its vote back for the sake of its zone, even from the next leader", async () => {
+describe("the only replica of a zone", () => {
+  /** The spares are in the leader's zone. */
+  async function withZones() {
     const rig = setUp(14);
-    const { world, replicas } = rig;
+    const { replicas } = rig;
     const start = (host: string, zone: string) =>
       rig.start([host], { autopilot: { ...replicas.platform, zone, standbys: 1 } });
     for (const host of THREE) await start(host, host);
     await rig.until(() => replicas.voters.length === 3, 3_000);
     for (const host of ["d", "e"]) await start(host, replicas.leader!);
-    const slow = limp(rig);
-    await rig.until(() => !replicas.voters.includes(slow), 30_000);
-    setSyncMs(rig, slow, undefined);
-    await world.runFor(10_000);
-    await transferTo(rig, followersOf(rig)[0]!);
-    await world.runFor(15_000);
-    expect(rig.stateOf(slow).role).toBe("spare");
+    const slow = followersOf(rig)[0]!;
+    const isVoter = (): boolean => replicas.voters.includes(slow);
+    const loseVote = async (): Promise<void> => {
+      setSyncMs(rig, slow, 700);
+      await rig.until(() => !isVoter(), 30_000);
+    };
+    const expectVoteAfter = async (ms: number): Promise<void> => {
+      expect(await rig.world.until(isVoter, ms)).toBe(false);
+      await rig.until(isVoter, 15_000);
+    };
+    return { ...rig, slow, isVoter, loseVote, expectVoteAfter };
+  }
+
+  test("gets its vote back for the sake of its zone, and waits longer each time, even under the next leader", async () => {
+    const rig = await withZones();
+    keepWriting(rig, rig.replicas.leader!);
+    for (const ms of [30_000, 60_000]) {
+      await rig.loseVote();
+      setSyncMs(rig, rig.slow, undefined);
+      await rig.world.runFor(10_000);
+      await transferTo(rig, followersOf(rig).find((host) => THREE.includes(host))!);
+      await rig.expectVoteAfter(ms - 1_000);
+    }
+  });
+
+  test("gets no vote while it still limps", async () => {
+    const rig = await withZones();
+    keepWriting(rig, rig.replicas.leader!);
+    await rig.loseVote();
+    expect(await rig.world.until(rig.isVoter, 150_000)).toBe(false);
+    expect(stepsOf(rig).at(-1)).toBe(`add ${rig.slow}`);
+  });
+
+  test("gets its vote back after a stall, although the cluster is idle", async () => {
+    const rig = await withZones();
+    await rig.world.runFor(11_000);
+    rig.world.host(rig.slow).disk.stall(8_000);
+    await rig.put(rig.replicas.leader!, "2");
+    await rig.until(() => !rig.isVoter(), 8_000);
+    await rig.expectVoteAfter(30_000);
   });
 });
 

@@ -37,3 +37,24 @@ test.for([
   observer.record(later);
   expect(observer.observe(later).spares).toMatchObject([{ hasLimped }]);
 });
+
+test("a recovery takes twice as long for each vote with a limp, until 20 minutes have passed without one", () => {
+  const observer = new Observer(1_000);
+  let now = 0;
+  const secondsToRecover = (pauseMs: number, vote: number): number => {
+    const voter = { ...VOTER, id: memberId(10 + vote) };
+    const hasRecovered = (): boolean | undefined => {
+      const sight = { ...SIGHT, now, members: [voter], reports: [{ ...REPORT, id: voter.id }] };
+      observer.record(sight);
+      return observer.observe(sight).members[0]!.hasRecovered;
+    };
+    now += pauseMs;
+    hasRecovered();
+    // Each plan names the voter again.
+    for (let plan = 0; plan < 3; plan++) observer.recordStalled([voter], now);
+    const limpedAt = now;
+    while (!hasRecovered() && now < limpedAt + 600_000) now += 10_000;
+    return (now - limpedAt) / 1_000;
+  };
+  expect([0, 0, 600_000, 1_200_000].map(secondsToRecover)).toEqual([30, 60, 120, 30]);
+});

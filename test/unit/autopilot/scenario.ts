@@ -52,6 +52,7 @@ const TRAITS: Setters<Replica> = {
   unresponsive: () => ({ isUnresponsive: true }),
   limping: () => ({ limp: { commitMs: 10, lagMs: 700 }, hasLimped: true }),
   limped: () => ({ hasLimped: true }),
+  recovered: () => ({ hasRecovered: true }),
   closing: (time = "1s") => ({ shutdown: "closing", shutdownMs: msOf(time) }),
   leaving: (time = "1s") => ({ shutdown: "leaving", shutdownMs: msOf(time) }),
   late: () => ({ isLate: true }),

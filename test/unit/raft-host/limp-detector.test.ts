@@ -61,6 +61,12 @@ test("rare writes are enough, but one slow write after a long pause is not", () 
   expect(setUp().run(55_000, { ...SLOW_FOLLOWER, writeEveryMs: 50_000 })).toEqual([]);
 });
 
+test("one fast write after a long pause ends a limp", () => {
+  const { run } = setUp();
+  expect(run(20_000, SLOW_FOLLOWER)).toEqual([FOLLOWER]);
+  expect(run(36_000, { ...HEALTHY, writeEveryMs: 55_000 })).toEqual([]);
+});
+
 test("a limp expires without writes", () => {
   const { run } = setUp();
   expect(run(20_000, SLOW_FOLLOWER)).toEqual([FOLLOWER]);
@@ -92,11 +98,34 @@ test("a member of the fastest quorum never limps", () => {
   fc.assert(property, { numRuns: 30 });
 });
 
-test("a transferee that limps at once transfers after ten minutes, and backs off after a failed attempt", () => {
+function transferee(detector: LimpDetector, failedProbations: number): SlowLeader {
+  return new SlowLeader({
+    id: LEADER,
+    detector,
+    electionTimeoutMs: 1_000,
+    since: 0,
+    predecessor: FOLLOWER,
+    failedProbations,
+  });
+}
+
+test("a probation takes a minute, doubles after two failed ones, and a failed transfer has a backoff", () => {
   const { detector, run } = setUp();
-  const leader = new SlowLeader({ id: LEADER, detector, electionTimeoutMs: 1_000, since: 0, predecessor: FOLLOWER });
   expect(run(20_000, { latencies: [900, 1, 1] })).toEqual([LEADER]);
-  expect([599_000, 600_000].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
-  leader.onAttempt(600_000);
-  expect([629_000, 630_000].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
+  let failedProbations = 0;
+  for (const minutes of [1, 1, 2, 4, 8, 10, 10]) {
+    const [leader, end] = [transferee(detector, failedProbations), minutes * 60_000];
+    expect([end - 1, end].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
+    leader.onAttempt(end);
+    expect([end + 29_000, end + 30_000].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
+    failedProbations = leader.failedProbations;
+  }
+});
+
+test("a leader that is fast forgets its failed probations", () => {
+  const leader = transferee(setUp().detector, 5);
+  leader.shouldTransfer(29_000, 0);
+  expect(leader.failedProbations).toBe(5);
+  leader.shouldTransfer(30_000, 0);
+  expect(leader.failedProbations).toBe(0);
 });
