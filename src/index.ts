@@ -102,6 +102,7 @@ export { type EphemeralKey, putEphemeral } from "./concurrency/ephemeral-key.ts"
 export { type InitializeOptions, initializeOnce } from "./concurrency/initialize-once.ts";
 export {
   acquireLock,
+  type ExclusiveLockOptions,
   type LeadershipOptions,
   type LockHandle,
   type LockOptions,
@@ -114,6 +115,7 @@ export type { LockNames, OwnerCondition } from "./concurrency/lock-names.ts";
 export { type LockQueueEntry, type LockStatus, type LockStatusOptions, lockStatus } from "./concurrency/lock-status.ts";
 export { Mutex } from "./concurrency/mutex.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
+export { withShards } from "./concurrency/shards.ts";
 export {
   acquireReadLock,
   acquireSemaphore,

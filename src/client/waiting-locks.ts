@@ -8,7 +8,7 @@ import { StoreError } from "../base/errors.ts";
 export const LOCK_CALL_BYTES: number = 28 << 10;
 /** Each further name of a call has a long poll of its own. */
 const NAME_BYTES = 12 << 10;
-/** A name is copied into keys and requests. */
+/** A name is copied into keys and requests, and so is the value of each key. */
 const NAME_COPIES = 8;
 const CLEANUP_BYTES = LOCK_CALL_BYTES / 2;
 
@@ -21,8 +21,11 @@ export class WaitingLocks {
   }
 
   /** Counts a call until the result is disposed. Returns the error for a call that does not fit. A single call always fits. */
-  admit(names: readonly Uint8Array[]): Disposable | StoreError {
-    const nameBytes = names.reduce((sum, name) => sum + NAME_COPIES * name.length, (names.length - 1) * NAME_BYTES);
+  admit(names: readonly Uint8Array[], valueBytes = 0): Disposable | StoreError {
+    const nameBytes = names.reduce(
+      (sum, name) => sum + NAME_COPIES * (name.length + valueBytes),
+      (names.length - 1) * NAME_BYTES,
+    );
     const bytes = LOCK_CALL_BYTES + nameBytes;
     if (this.#bytes > 0 && this.#bytes + bytes > this.#maxBytes) {
       const message =

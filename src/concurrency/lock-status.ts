@@ -17,9 +17,9 @@ export interface LockStatusOptions extends RequestOptions {
 
 /** A holder of a lock, or a waiter. */
 export interface LockQueueEntry {
-  /** The key in the queue, with its lease. In an election, the value is the candidate's. */
+  /** The key in the queue, with its lease. `kv.text()` is the caller's `value`. */
   readonly kv: StoredKeyValue;
-  /** The id of the process. Undefined if the value does not have it, as for browsers, etcd's clients and candidates with their own value. */
+  /** The id of the process. Undefined if the value does not have it, as for browsers, etcd's clients and callers with their own value. */
   readonly pid: number | undefined;
   /** The host name of that process. */
   readonly host: string | undefined;

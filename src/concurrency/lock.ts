@@ -1,6 +1,6 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
-import { forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
+import { forCaller, malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { check, type Fields, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { fenceIn } from "../client/fence.ts";
@@ -10,7 +10,7 @@ import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { createdAt, nameOf, type QueueKind } from "../lock-queue/queue.ts";
 import type { CallContext, ContextOptions } from "../lock-queue/retry.ts";
-import { queueValueOf } from "../lock-queue/sharing.ts";
+import { beginsLikeMark, queueValueOf } from "../lock-queue/sharing.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
 import type { Compare } from "../protocol/requests.ts";
 import {
@@ -38,6 +38,15 @@ export interface LockOptions extends WaitOptions {
   readonly ttl?: number | undefined;
 }
 
+/** The options of `withLock`, `acquireLock` and `tryAcquireLock`. */
+export interface ExclusiveLockOptions extends LockOptions {
+  /**
+   * What `lockStatus` shows for this caller, such as its address. Default: `pid@host`. A value that begins with `[read]` or
+   * `[semaphore` gets `INVALID_REQUEST`, because these mark the keys of shared locks.
+   */
+  readonly value?: string | Uint8Array | undefined;
+}
+
 export interface LeadershipOptions extends LockOptions {
   /** The value that observers of the election see while this process is the leader. Default: `pid@host`, as for a lock. */
   readonly value?: string | Uint8Array | undefined;
@@ -45,7 +54,10 @@ export interface LeadershipOptions extends LockOptions {
 
 export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: seconds };
 export const LOCK_OPTIONS: Schema<LockOptions> = object(LOCK_FIELDS);
-const LEAD_OPTIONS: Schema<LeadershipOptions> = object({ ...LOCK_FIELDS, value: textOrBytes });
+const OPTIONS_WITH_VALUE: Schema<ExclusiveLockOptions | LeadershipOptions> = object({
+  ...LOCK_FIELDS,
+  value: textOrBytes,
+});
 export const TTL = 10;
 const EXCLUSIVE = { permits: undefined, waits: true } as const;
 /** The backoff before `withLeadership` reruns a job that has failed. */
@@ -58,6 +70,8 @@ const HAD_SPACE_MS = 60_000;
  */
 const KEYLESS_RUNS_MAX = 3;
 const SHORT_RUN_MS = 60_000;
+/** A leader's function gets a warning if it still runs this long after its signal has aborted. */
+const STUCK_MS = 30_000;
 
 function waitOf({ signal, timeoutMs }: LockOptions, kind: QueueKind, names: readonly Uint8Array[]): ContextOptions {
   return { signal, timeoutMs, what: () => `the wait for ${queueText(kind, names)}` };
@@ -244,22 +258,30 @@ export async function acquireWithin(
   return new LockHandle((await acquireOnOwnLease(client, context, own).catch(throwForCaller))!, signal);
 }
 
+/** Copies the value. Throws `INVALID_REQUEST` if a reader or a semaphore could mistake it for its own kind, and join the holder. */
+export function exclusiveValueOf(value: string | Uint8Array): Uint8Array {
+  const bytes = unshared(bytesOf(value, "value"));
+  if (beginsLikeMark(bytes)) throw malformedRequest('the value of a lock must not begin with "[read]" or "[semaphore"');
+  return bytes;
+}
+
 /** Validates the arguments, and acquires a lock of any mode. Returns `undefined` if a caller that does not wait finds it busy. */
 export async function acquireHolder(
   client: ClientView,
   name: LockNames,
   { permits, waits }: Pick<OwnLeaseRequest, "permits" | "waits">,
-  options: LockOptions,
+  options: ExclusiveLockOptions,
 ): Promise<OwnLeaseHolder | undefined> {
   check(clientSchema, client, "client");
-  check(LOCK_OPTIONS, options);
+  check(permits === undefined ? OPTIONS_WITH_VALUE : LOCK_OPTIONS, options);
   const names = namesOf(name);
-  const admitted = client.host.waitingLocks?.admit(names);
+  const given = permits === undefined && options.value !== undefined ? exclusiveValueOf(options.value) : undefined;
+  const admitted = client.host.waitingLocks?.admit(names, given?.length);
   if (StoreError.is(admitted)) return await rejectYielding(client.host.clock, admitted);
   const timeoutMs = timeoutOf(client, options, waits);
   const context = new ClientCallContext(client, waitOf({ signal: options.signal, timeoutMs }, "lock", names));
   try {
-    const value = unshared(queueValueOf(client.host.holder, permits));
+    const value = given ?? unshared(queueValueOf(client.host.holder, permits));
     const request = { kind: "lock", names, value, ttl: options.ttl ?? TTL, permits, waits } as const;
     return await acquireOnOwnLease(client, context, request);
   } catch (error) {
@@ -296,7 +318,7 @@ export async function acquireHolder(
 export async function acquireLock<N extends LockNames>(
   client: ClientView,
   name: N,
-  options: LockOptions = {},
+  options: ExclusiveLockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>>> {
   const held = await acquireHolder(client, name, EXCLUSIVE, options);
   return new LockHandle(held!, options.signal, Array.isArray(name));
@@ -316,7 +338,7 @@ export async function acquireLock<N extends LockNames>(
 export async function tryAcquireLock<N extends LockNames>(
   client: ClientView,
   name: N,
-  options: LockOptions = {},
+  options: ExclusiveLockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>> | undefined> {
   const held = await acquireHolder(client, name, { permits: undefined, waits: false }, options);
   return held && new LockHandle(held, options.signal, Array.isArray(name));
@@ -342,7 +364,7 @@ export async function withLock<T, N extends LockNames = string | Uint8Array>(
   client: ClientView,
   name: N,
   fn: (lock: LockHandle<OwnerCondition<N>>) => Promise<T> | T,
-  options: LockOptions = {},
+  options: ExclusiveLockOptions = {},
 ): Promise<T> {
   check(clientSchema, client, "client");
   check(func(), fn, "the lock callback");
@@ -387,6 +409,7 @@ export async function runHolding<H extends SharedLockHandle<unknown>, T>(
  * Any other error of `fn` fails this call, and the next process becomes the leader. Also throws the other errors of
  * `acquireLock`, except `TOO_MANY_REQUESTS`. If `fn` has run before, their outcome is "unknown", and a timeout has the code `SESSION_LOST`.
  *
+ * The leadership is never released while `fn` runs. If `fn` ignores its aborted `signal` for 30 seconds, the client warns.
  * `close()` waits for `fn`, as with `withLock`. If `fn` then throws, this call throws `CANCELLED`, with that error as its `cause`.
  *
  * @example
@@ -402,7 +425,7 @@ export async function withLeadership<T>(
 ): Promise<T> {
   check(clientSchema, client, "client");
   check(func(), fn, "the leadership callback");
-  check(LEAD_OPTIONS, options);
+  check(OPTIONS_WITH_VALUE, options);
   const [own, value] = [
     unshared(bytesOf(name, "name of an election")),
     unshared(bytesOf(options.value ?? client.host.holder, "value")),
@@ -451,7 +474,7 @@ async function runAsLeader<T>(
     if (!isEnding) client.host.warn(`${who} campaigns again, because ${why}`, "rerun", who);
   };
   try {
-    const result = await fn(leadership);
+    const result = await runAndWarnIfStuck(leadership, fn, who);
     // If no member responds, the leadership expires with its lease.
     const hadKey = await awaitCleanup(client.host, leadership.release(), signal);
     // `fn` finished as the leader, so it must not run again. After a lost leadership, it may have stopped halfway.
@@ -477,6 +500,30 @@ async function runAsLeader<T>(
   return { kind: "interrupted", keylessRuns };
 }
 
+/** The lock stays, because a release would let two functions run. So only the log can explain why the work has stopped. */
+async function runAndWarnIfStuck<T>(
+  leadership: LockHandle,
+  fn: (leadership: LockHandle) => Promise<T> | T,
+  who: string,
+): Promise<T> {
+  const { client } = leadership.session;
+  const returned = new Cancellation();
+  const unsubscribe = onceAborted(leadership.signal, async () => {
+    using context = new ClientCallContext(client, {});
+    await context.pause(STUCK_MS, returned);
+    if (returned.aborted || context.ended !== undefined || leadership.isReleased) return;
+    const effect = leadership.isLost ? "It campaigns again" : "A successor takes over";
+    const problem = `the function of ${who} has ignored its aborted signal for ${STUCK_MS / 1_000} s`;
+    client.host.warn(`${problem}. ${effect} only when the function has returned`, "stuck", who);
+  });
+  try {
+    return await fn(leadership);
+  } finally {
+    unsubscribe();
+    returned.abort(released);
+  }
+}
+
 /** A fence can tell the function of a loss before the handle knows of it. The release finds out whether the key was gone. */
 async function releaseShowsLoss(leadership: LockHandle, signal: AbortSignal | undefined): Promise<boolean> {
   if (leadership.isReleased) return false;
@@ -489,6 +536,6 @@ function lossText({ signal: { reason } }: LockHandle): string {
 }
 
 /** A cancelled call throws the reason of its signal, or an error with that `cause`. */
-function isAbortBy({ aborted, reason }: AbortSignal, error: unknown): boolean {
+export function isAbortBy({ aborted, reason }: AbortSignal, error: unknown): boolean {
   return aborted && (error === reason || (error instanceof Error && error.cause === reason));
 }

@@ -30,6 +30,11 @@ export function queueValueOf(holder: string, permits: Permits): Uint8Array {
 
 const markOf = (permits: number): string => (permits === READERS ? "[read]" : `[semaphore ${permits}]`);
 
+/** Wider than `MARK`, because the conditions of `stillFree` accept a few more values. */
+export function beginsLikeMark(value: Uint8Array): boolean {
+  return /^\[(?:read\]|semaphore)/.test(String.fromCharCode(...value.subarray(0, MARK_BYTES)));
+}
+
 export function permitsOf(value: Uint8Array): Permits {
   const mark = MARK.exec(String.fromCharCode(...value.subarray(0, MARK_BYTES)));
   if (mark === null) return undefined;

@@ -40,6 +40,15 @@ test("the replica is healthy, serves the web UI, and stops once and releases its
   }
 });
 
+test("the replica starts in a full store", async () => {
+  const cwd = project();
+  const fill = 'await client.alarms.activate({ member: 1n, alarm: "nospace" }); process.kill(process.pid, "SIGKILL");';
+  appendFileSync(join(cwd, "replica.mjs"), fill);
+  await start([], { cwd, program: REPLICA }).ended;
+  const second = await start([], { cwd, program: REPLICA }).ended;
+  expect(second).toMatchObject({ stdout: "ready\n", stderr: expect.stringContaining("NO_SPACE") });
+});
+
 test("a second copy of the replica starts beside the first", async () => {
   const cwd = project();
   const copies = [1, 2].map(() => start([], { cwd, program: REPLICA }));

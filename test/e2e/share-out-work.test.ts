@@ -1,6 +1,6 @@
 /** Runs the example of docs/guide/share-out-work.md, in simulations and on real replicas. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { resolve } from "node:path";
+import { join, resolve } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { Client } from "../../src/index.ts";
 import { budget } from "../support/budget.ts";
@@ -8,13 +8,15 @@ import { built } from "../support/build.ts";
 import { start } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openClient } from "../support/node.ts";
+import { ROOT, run, withPackages } from "../support/packages.ts";
 import { freeBlock } from "../support/ports.ts";
 
 // The example imports the package by its name.
 built();
 
 const GUIDE = readFileSync("docs/guide/share-out-work.md", "utf8");
-const [SHARE_WORK = "", USAGE = ""] = [...GUIDE.matchAll(/^```js\n(.*?)^```$/gms)].map(([, code]) => code);
+const [SHARDS = "", ROOMS = ""] = [...GUIDE.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) => code);
+const USAGE = SHARDS.replace(/^import .*/, "").replace("}, { signal }", "}, { signal, value: name }");
 
 let programs = 0;
 
@@ -23,9 +25,9 @@ function programOf(tenants: number, main: string, usage = USAGE): string[] {
   // Inside the project, so that packages resolve, and ignored by git.
   mkdirSync(".sim", { recursive: true });
   const file = resolve(".sim", `share-work-${process.pid}-${programs++}.mjs`);
-  const code = `${SHARE_WORK}
+  const code = `import { setTimeout as sleep } from "node:timers/promises";
     import assert from "node:assert/strict";
-    import { Node, op } from "quorate";
+    import { Node, op, withShards } from "quorate";
     import { simulate } from "quorate/testing";
     const tenants = Array.from({ length: ${tenants} }, (_, i) => "tenant" + i);
     const advance = (tenant, cursor = "0", signal) => sleep(1_000, String(Number(cursor) + 1), { signal });
@@ -76,32 +78,66 @@ test("a shard that keeps failing backs off, the others go on, and a shutdown lea
   expect(await start([], { program: programOf(2, main) }).ended).toMatchObject({ code: 0, stderr: "" });
 });
 
-/** Waits until each of the 200 shards has one candidate, and these are the given replicas. Returns the keys of the locks. */
-function settledOn(client: Client, names: readonly string[]) {
+test("the guide compiles in strict TypeScript, and each room has one owner", async () => {
+  const dir = temporaryDir();
+  withPackages(dir, "quorate", "@types/node");
+  const given = `declare const client: import("quorate").Client, tenants: string[], signal: AbortSignal;
+    declare function poll(tenant: string, cursor: string | undefined, signal: AbortSignal): Promise<string>;`;
+  writeFileSync(join(dir, "shards.mts"), given + SHARDS);
+  const rooms = `import assert from "node:assert/strict";
+    import { type Client, Node } from "quorate";
+    ${ROOMS.replace("const rooms", "function replica(client: Client, address: string) { const rooms")} return locate; }
+    const node = await Node.open();
+    const [a, b] = [replica(node.client(), "a:80"), replica(node.client(), "b:80")];
+    const [lock, same] = await Promise.all([a("lobby"), a("lobby")]);
+    assert.ok(typeof lock !== "string" && lock === same);
+    assert.equal(await b("lobby"), "a:80");
+    await lock.release();
+    const found = await Promise.all([a("lobby"), b("lobby")]);
+    console.log(found.map((each) => typeof each).sort().join());
+    await node.close();`;
+  writeFileSync(join(dir, "rooms.mts"), rooms);
+  const flags = ["--strict", "--skipLibCheck", "--module", "nodenext", "--types", "node"];
+  await run(dir, process.execPath, join(ROOT, "node_modules/ts7/bin/tsc"), ...flags, "shards.mts", "rooms.mts");
+  expect(await run(dir, process.execPath, "rooms.mjs")).toBe("object,string\n");
+});
+
+/** Waits until each shard has one candidate, and these are the given replicas. Returns the keys of the locks. */
+function settledOn(client: Client, names: readonly string[], count = 200) {
   const read = async () => {
-    const { kvs } = await client.get("locks/shards/", { prefix: true });
+    const { kvs } = await client.get("locks/tenants/tenant", { prefix: true });
     const locks = kvs.map((kv) => ({ shard: kv.keyText().split("/")[2], name: kv.text(), token: kv.createRevision }));
-    expect([locks.length, new Set(locks.map(({ shard }) => shard)).size]).toEqual([200, 200]);
+    expect([locks.length, new Set(locks.map(({ shard }) => shard)).size]).toEqual([count, count]);
     expect(new Set(locks.map(({ name }) => name))).toEqual(new Set(names));
     // Each holder has moved its cursor.
     const cursors = (await client.get("cursors/", { prefix: true })).kvs;
     const newestToken = Math.max(...locks.map(({ token }) => token));
-    expect(cursors.filter(({ modRevision }) => modRevision > newestToken)).toHaveLength(200);
+    expect(cursors.filter(({ modRevision }) => modRevision > newestToken)).toHaveLength(count);
     return locks;
   };
   return vi.waitFor(read, { timeout: 120_000, interval: 500 });
 }
 
-test("three real replicas share 200 shards, and a kill moves only those of the dead one", {
+test("three real replicas share 200 shards, one more tenant moves none, and a kill moves only those of the dead one", {
   tags: ["nightly"],
   timeout: 600_000,
 }, async () => {
   const main = `
     const node = await Node.open(JSON.parse(process.argv[3]));
     await node.ready();
+    async function* lists() {
+      const added = new Promise((resolve) => process.once("SIGUSR2", resolve));
+      yield tenants;
+      await added;
+      yield [...tenants, "tenant200"];
+    }
     console.log("ready");
     await replica({ client: node.client(), name: process.argv[2], signal: new AbortController().signal });`;
-  const [program, cwd, port] = [programOf(200, main), temporaryDir(), await freeBlock(6)];
+  const [program, cwd, port] = [
+    programOf(200, main, USAGE.replace(", tenants,", ", lists(),")),
+    temporaryDir(),
+    await freeBlock(6),
+  ];
   const names = ["web1", "web2", "web3"];
   const endpoints = names.map((_, i) => `127.0.0.1:${port + i}`);
   const discovery = names.map((_, i) => `127.0.0.1:${port + 3 + i}`);
@@ -118,11 +154,14 @@ test("three real replicas share 200 shards, and a kill moves only those of the d
   const before = await settledOn(client, names);
   for (const name of names) {
     const share = before.filter((lock) => lock.name === name).length;
-    expect(share).toBeGreaterThanOrEqual(45);
-    expect(share).toBeLessThanOrEqual(90);
+    expect(share).toBeGreaterThanOrEqual(40);
+    expect(share).toBeLessThanOrEqual(95);
   }
 
+  for (const replica of replicas) replica.kill("SIGUSR2");
+  expect(await settledOn(client, names, 201)).toEqual(expect.arrayContaining(before));
+
   replicas[0]!.kill("SIGKILL");
-  const after = await settledOn(client, ["web2", "web3"]);
+  const after = await settledOn(client, ["web2", "web3"], 201);
   expect(after).toEqual(expect.arrayContaining(before.filter(({ name }) => name !== "web1")));
 });

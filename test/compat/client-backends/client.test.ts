@@ -5,6 +5,7 @@
  */
 
 import { once } from "node:events";
+import { Readable } from "node:stream";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -20,6 +21,7 @@ import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/
 import { lockStatus } from "../../../src/concurrency/lock-status.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { withShards } from "../../../src/concurrency/shards.ts";
 import {
   acquireReadLock,
   acquireSemaphore,
@@ -484,6 +486,26 @@ describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
       await vi.waitFor(() => expect(confirmations()).toBeGreaterThan(1), 60_000);
       request.mockRestore();
       expect(await read()).toBe(first);
+    });
+
+    it("withShards runs each shard that a replica lists, and its last list stays", async () => {
+      const [stop, owners] = [new AbortController(), new Map<string, string>()];
+      const calls = ["a", "b"].map((value) => {
+        const lists = Readable.from([["dropped"], ["both", value]]);
+        return withShards(client, `${at}shards`, lists, (shard) => owners.set(shard, value), {
+          value,
+          signal: stop.signal,
+        });
+      });
+      await expect.poll(() => Object.fromEntries(owners)).toMatchObject({ a: "a", b: "b", both: expect.any(String) });
+      stop.abort();
+      await Promise.all(calls);
+      await expect.poll(async () => (await client.get(`${at}shards/`, { prefix: true })).count).toBe(0);
+    });
+
+    it("a lock has its caller's value", async () => {
+      await using _ = await acquireLock(client, `${at}room`, { value: "[::1]:8080" });
+      expect((await client.get(`${at}room/`, { prefix: true })).kvs[0]?.text()).toBe("[::1]:8080");
     });
 
     it("an ephemeral key is left to a live rival", async () => {

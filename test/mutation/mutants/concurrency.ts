@@ -20,7 +20,39 @@ const scheduled = (name: string, id: string, what: string, ...edits: Edit[]): Mu
   probe: { kind: "rule", file: "test/unit/concurrency/initialize-once.test.ts", name },
 });
 
+/** Breaks a rule of `withShards`. */
+const shards = (id: string, what: string, edit: Mutant["edits"][number], name: string): Mutant => ({
+  id: `shards-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/robustness/simulation/shards.test.ts", name },
+});
+
 export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
+  shards(
+    "unlisted",
+    "a shard goes to a replica that does not list it",
+    { in: "highestHash", find: "shards.has(shard)", replace: "true" },
+    "exactly the listed shards",
+  ),
+  shards(
+    "crash-loop",
+    "a replica in a crash loop gets shards",
+    { in: "Assignment.ownerOf", find: "this.#settled", replace: "[]" },
+    "beside a crash loop",
+  ),
+  shards(
+    "settles-alone",
+    "the first replica that settles takes all shards",
+    { in: "Assignment.settlingWith", find: "replica.id !== id", replace: "false" },
+    "have started together",
+  ),
+  shards(
+    "removed-runs",
+    "a removed shard goes on in a full store",
+    { in: "ShardReplica.#startOrStop", find: "this.#shards.has(shard)", replace: "true" },
+    "in a full store",
+  ),
   {
     id: "q-same-name",
     what: "all sessions of a lease write the same value",

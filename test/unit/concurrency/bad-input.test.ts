@@ -1,4 +1,5 @@
 /** Invalid input to the concurrency primitives: each case fails with a specific error and changes nothing. */
+import { Readable } from "node:stream";
 import { describe, expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
@@ -18,8 +19,29 @@ import { openNode } from "../../support/node.ts";
 type Case = readonly [string, string, string, (client: Client, session: Session) => Promise<unknown>];
 
 const untyped = (value: unknown): never => value as never;
+const sharing = (shards: unknown, options?: { value: string }) => (client: Client) =>
+  quorate.withShards(client, "locks/t", untyped(shards), () => {}, options);
 
 const TABLE: readonly Case[] = [
+  ["shards in a plain string", "INVALID_REQUEST", "an iterable of strings", sharing("ada")],
+  ["shards in a promise", "INVALID_REQUEST", "an iterable of strings", sharing(Promise.resolve(["ada"]))],
+  ["an async iterable of strings", "INVALID_REQUEST", "an iterable of strings", sharing(Readable.from(["ada"]))],
+  ["an empty shard", "INVALID_REQUEST", "a non-empty string", sharing(["ada", ""])],
+  ["a shard with a lone surrogate", "INVALID_REQUEST", "lone surrogates", sharing(["\ud800"])],
+  ["too many bytes of shards", "INVALID_REQUEST", "a list can have", sharing(["a".repeat(256 << 10)])],
+  ["shards with a semaphore's mark", "INVALID_REQUEST", "must not begin", sharing(["a"], { value: "[semaphore 2] a" })],
+  [
+    "a lock with a reader's mark",
+    "INVALID_REQUEST",
+    "must not begin",
+    (c) => acquireLock(c, "a", { value: "[read] a" }),
+  ],
+  [
+    "a read lock with a value",
+    "INVALID_REQUEST",
+    "unknown option",
+    (c) => quorate.acquireReadLock(c, "a", untyped({ value: "a" })),
+  ],
   ["a ttl of 0", "INVALID_REQUEST", "of seconds, not 0", (client) => Session.open(client, { ttl: 0 })],
   ["a negative ttl", "INVALID_REQUEST", "not -5", (client) => Session.open(client, { ttl: -5 })],
   ["half a second of ttl", "INVALID_REQUEST", "not 0.5", (client) => Session.open(client, { ttl: 0.5 })],
