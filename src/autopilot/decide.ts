@@ -147,6 +147,8 @@ export const LEARNER_TIMEOUT_MS = 30_000;
 const CREATION_TIMEOUT_MS = 300_000;
 /** A new replica waits for the swap of a lost voter only if that is due within this time. */
 const SWAP_WAIT_MS_MAX = 60_000;
+/** More than one, because the first may go on limping. */
+const ZONE_STANDBYS_MAX = 2;
 
 const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
@@ -339,11 +341,13 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   const { members, spares } = observation;
   const learners = members.filter(({ isLearner }) => isLearner);
   const wanted = wantedLearners(policy, groups);
+  const extra = zoneStandbys(groups, wanted);
   // The old standbys stay until the new ones have the data.
   const hasAll = wanted.every((each) => isMember(each) && each.isCaughtUp);
   // At the limit of learners, the overdue ones make room first.
   for (const learner of learners.toSorted((a, b) => Number(isOverdue(b)) - Number(isOverdue(a)))) {
-    const isSurplus = !wanted.includes(learner) && ((hasAll && !isOverdue(learner)) || learners.length >= LEARNERS_MAX);
+    const isNeeded = wanted.includes(learner) || extra.includes(learner);
+    const isSurplus = !isNeeded && ((hasAll && !isOverdue(learner)) || learners.length >= LEARNERS_MAX);
     const reason =
       whyUseless(policy, observation, learner) ?? (isSurplus && `${learner.name} is not needed as a standby`);
     if (reason) return { kind: "change", promote: [], remove: [learner], reason };
@@ -352,8 +356,10 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   let need = voters.length < policy.voters ? shortage(policy, voters) : undefined;
   if (outgoing.length > 0) need = whyOutgoing(policy, observation, groups, outgoing);
   // One copy at a time: the first is then complete sooner, and the leader keeps serving.
-  const copying = learners.find((learner) => isCopying(policy, learner));
-  const spare = wanted.find((each): each is ObservedSpare => !isMember(each));
+  const copying = learners.find((learner) => isCopying(policy, learner) && !extra.includes(learner));
+  const spare = [...wanted, ...(need === undefined ? extra : [])].find(
+    (each): each is ObservedSpare => !isMember(each),
+  );
   if (spare !== undefined && copying === undefined) {
     return { kind: "add", spare, reason: need ?? `${spare.name} is to be a standby` };
   }
@@ -396,10 +402,17 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
   const first = missing > 0 ? spread(ranked, kept, missing, isLastResort) : ranked.filter(improves).slice(0, 1);
   const others = ranked.filter((each) => !first.includes(each));
   // The standbys are spread only among themselves, so that the newest replica is always one of them.
-  const wanted = [...first, ...spread(others, [], policy.standbys, isLastResort)];
-  // Only a learner can show that it no longer limps. Its copy may be slow, so it comes last.
-  const mayImprove = (each: Candidate): boolean => !isCrashLooping(each) && betterZone(voters)(each);
-  return missing > 0 || wanted.some(mayImprove) ? wanted : [...wanted, ...others.filter(mayImprove).slice(0, 1)];
+  return [...first, ...spread(others, [], policy.standbys, isLastResort)];
+}
+
+/**
+ * More standbys, if only replicas that have limped can take a vote from a crowded zone. Only a learner can show that it
+ * has recovered. They may still be slow, so nothing waits for them.
+ */
+function zoneStandbys({ voters, candidates }: Groups, wanted: readonly Candidate[]): readonly Candidate[] {
+  const helpful = candidates.filter(betterZone(voters)).filter((each) => !isCrashLooping(each));
+  if (helpful.some(({ hasLimped }) => !hasLimped)) return [];
+  return helpful.slice(0, ZONE_STANDBYS_MAX).filter((each) => !wanted.includes(each));
 }
 
 /** A learner that keeps lagging does not count, or no other replica would ever get a copy. */

@@ -292,7 +292,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   gray(
     "zone-without-standby",
     "a replica that has limped gets no copy for its zone",
-    { in: "wantedLearners", find: "wanted.some(mayImprove)", replace: "true" },
+    { in: "zoneStandbys", find: "ZONE_STANDBYS_MAX", replace: "0" },
     "although the cluster is idle",
   ),
   gray(
