@@ -265,7 +265,12 @@ export function throwForCaller(error: unknown): never {
 }
 
 export function messageOf(error: unknown): string {
-  return isError(error) ? error.message : String(error);
+  try {
+    return isError(error) ? error.message : String(error);
+  } catch {
+    // An application can throw an object without `toString`.
+    return "a value that has no text";
+  }
 }
 
 /** The error for a request that exceeds `limit` bytes. */

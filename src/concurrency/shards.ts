@@ -28,6 +28,12 @@ type ShardsOptions = Omit<LeadershipOptions, "timeoutMs">;
 type ShardLists = Iterable<string> | AsyncIterable<Iterable<string>>;
 type ShardFunction = (shard: string, leadership: LockHandle) => unknown;
 
+/** When a shard's function runs next. It outlives the leadership, so a function that keeps losing its lock backs off too. */
+interface Schedule {
+  pauseMs: number;
+  runAt: number;
+}
+
 const OPTIONS: Schema<ShardsOptions> = object({ signal, ttl: seconds, value: textOrBytes });
 /** No shard has this lock, because `encodeURIComponent` escapes "@". */
 const REPLICAS = "@replicas/";
@@ -45,7 +51,7 @@ const PAUSE_MS_MAX = 60_000;
  * `fn` must stop when its `signal` aborts, and fence its writes with `isOwner()`. When it ends, it runs again after a
  * second, and the lock stays held. Its errors are logged as warnings, and each doubles that pause, up to a minute.
  *
- * A new replica gets its share after `ttl` seconds, so that a crash loop moves no shard. It does not wait for shards that
+ * A new replica gets its share after `ttl` seconds, so one that crashes sooner moves no shard. It does not wait for shards that
  * only new replicas list. The shards of a crashed replica move after `ttl` seconds.
  *
  * Resolves if `signal` aborts, and throws `CANCELLED` if the client closes. Waits out an outage and a full store, and throws
@@ -255,20 +261,25 @@ class ShardReplica {
     const options = { ttl: this.#ttl, value: this.#value, signal: stop.signal };
     const schedule = { pauseMs: PAUSE_MS, runAt: -Infinity };
     const lead = (leadership: LockHandle): Promise<void> => this.#repeat(shard, leadership, schedule);
-    try {
-      // The function may release its lock.
-      while (!stop.signal.aborted) await withLeadership(this.#client, name, lead, options);
-    } catch (error) {
-      if (!stop.signal.aborted) throw error;
+    // The function may release its lock.
+    while (!stop.signal.aborted) {
+      try {
+        await withLeadership(this.#client, name, lead, options);
+      } catch (error) {
+        if (stop.signal.aborted) break;
+        // Data in the queue of one shard would end the call of each owner in turn.
+        if (!StoreError.is(error, "INVALID_REQUEST")) throw error;
+        this.#backOff(shard, schedule, error);
+        await this.#context.pause(schedule.pauseMs, stop.signal);
+      }
     }
     this.#campaigns.delete(shard);
     // The shard may have come back while its function was stopping.
     this.#startOrStop(shard);
   }
 
-  /** `schedule` outlives the leadership, so a function that keeps losing its lock backs off too. */
-  async #repeat(shard: string, leadership: LockHandle, schedule: { pauseMs: number; runAt: number }): Promise<void> {
-    const { clock, warn } = this.#client.host;
+  async #repeat(shard: string, leadership: LockHandle, schedule: Schedule): Promise<void> {
+    const { clock } = this.#client.host;
     const [fn, { signal, session }] = [this.#fn, leadership];
     for (;;) {
       const waitMs = schedule.runAt - clock.now();
@@ -280,14 +291,16 @@ class ShardReplica {
         await fn(shard, leadership);
         schedule.pauseMs = PAUSE_MS;
       } catch (error) {
-        if (!isAbortBy(signal, error)) {
-          schedule.pauseMs = Math.min(2 * schedule.pauseMs, PAUSE_MS_MAX);
-          const what = `the shard ${JSON.stringify(shard)} of ${this.#who}`;
-          warn(`${what} has failed: ${messageOf(error)}`, "shard failed", what);
-        }
+        if (!isAbortBy(signal, error)) this.#backOff(shard, schedule, error);
       }
       schedule.runAt = clock.now() + schedule.pauseMs;
     }
+  }
+
+  #backOff(shard: string, schedule: Schedule, error: unknown): void {
+    schedule.pauseMs = Math.min(2 * schedule.pauseMs, PAUSE_MS_MAX);
+    const what = `the shard ${JSON.stringify(shard)} of ${this.#who}`;
+    this.#client.host.warn(`${what} has failed: ${messageOf(error)}`, "shard failed", what);
   }
 
   #keyOf(suffix: string): Uint8Array {

@@ -10,7 +10,7 @@ import { Etcd3 } from "etcd3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
-import { acquireLock, type Node, op } from "../../src/index.ts";
+import { acquireLock, type Node, op, withShards } from "../../src/index.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { jwtKeyFile, signed } from "../support/jwt.ts";
@@ -40,6 +40,15 @@ test("a user sees its own leases, and those with a key that it may read", async 
   expect([page.leases.map(({ id }) => id), page.more]).toEqual([[2n], true]);
   expect((await ann.lease.list()).leases).toEqual([1n, 2n, 3n]);
   expect((await root.lease.list()).leases).toHaveLength(1_103);
+});
+
+test("withShards throws if its user may not register, or may not lock a shard", async () => {
+  const { root, ann } = await memberWithAnn();
+  const share = () => withShards(ann, "locks/t", ["a"], () => {});
+  await expect(share()).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+  await grant(root, "ann", "locks/t/@replicas/");
+  await expect(share()).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+  await expect.poll(async () => (await root.get("locks/", { prefix: true })).count).toBe(0);
 });
 
 test("a user can watch everything that it may read", async () => {

@@ -247,7 +247,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
       [
         "unlimited",
         "lock calls have no budget",
-        { in: "acquireHolder", find: "client.host.waitingLocks?.admit(names)", replace: "undefined" },
+        { in: "acquireHolder", find: "client.host.waitingLocks?.admit(names, given?.length)", replace: "undefined" },
         "fails at once",
       ],
       [

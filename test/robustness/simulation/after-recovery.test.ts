@@ -7,6 +7,7 @@ import { type EphemeralKey, putEphemeral } from "../../../src/concurrency/epheme
 import { acquireLock, tryAcquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
+import { withShards } from "../../../src/concurrency/shards.ts";
 import { withReadLock, withSemaphore } from "../../../src/concurrency/shared-lock.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
@@ -127,6 +128,18 @@ describe("a lease from before a recovery", () => {
     await world.runFor(10_000);
     expect(await world.settle(client.getText("services/7"))).toBe("live process");
     expect(registration!.signal.aborted).toBe(false);
+  });
+
+  test("does not keep the shards of a live process idle", async () => {
+    const rig = await running(6);
+    const client = await rig.world.settle(simulatedClient(rig.world, "remote", [URL.replace("http:", "ws:")]));
+    const polled = new Set<string>();
+    void withShards(client, "locks/t", ["a", "b"], (shard) => polled.add(shard));
+    await rig.until(() => polled.size === 2, 2_000);
+    await goBack(rig);
+    await rig.world.runFor(DELAY_MS);
+    polled.clear();
+    await rig.until(() => polled.size === 2, 30_000);
   });
 
   test("frees its id for a new lease when it is revoked", async () => {

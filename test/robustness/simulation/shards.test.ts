@@ -203,6 +203,19 @@ test.for(["abort", "close", "error of the list"])(
   },
 );
 
+test("data in the queue of one shard, or a throw of any value, stops no other shard", async () => {
+  const { stage, observer, warnings, start, runningShards, runFor } = await open();
+  await stage.settle(observer.put("locks/t/b/cursor", "1"));
+  await start(["a", "b", "c"], (shard, ...rest) =>
+    shard === "c" ? Promise.reject(Object.create(null)) : untilAborted(shard, ...rest),
+  );
+  await runFor(1_000);
+  expect([runningShards(), warnings.length]).toEqual([["a"], 2]);
+  await stage.settle(observer.delete("locks/t/b/cursor"));
+  await runFor(2_000);
+  expect(runningShards()).toEqual(["a", "b"]);
+});
+
 test("an abort at any time of the start leaves no key", async () => {
   const { stage, observer, start, runFor } = await open();
   for (let ms = 0; ms < 60; ms += 2) {
