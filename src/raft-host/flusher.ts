@@ -2,6 +2,7 @@
  * Flushes and log compaction. Decides when to flush the state to disk, and how far to compact the Raft log afterwards.
  * An entry is compacted only when the flushed state includes it (thesis 5.1; design section 5, raft-notes K1 to K3).
  */
+import { fail } from "../base/assert.ts";
 import { type LogIndex, logIndex, type MemberId, type Term } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Raft } from "../raft/raft.ts";
@@ -244,6 +245,7 @@ export class Flusher {
   #compactUpTo(upTo: number): void {
     const { raft, wal } = this.#options;
     if (upTo <= raft.status().base.index) return;
+    if (upTo > this.#state.appliedIndex) fail("K1", `compaction at ${upTo}, flushed ${this.#state.appliedIndex}`);
     const index = logIndex(upTo);
     const term = raft.termAt(index);
     if (term === undefined) return;
