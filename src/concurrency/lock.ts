@@ -183,7 +183,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
   /**
    * Releases the lock or the leadership. Returns whether it was still held. Throws the errors of a write. Without a
    * response, throws `DEADLINE_EXCEEDED` after 5 seconds. While the client is open, it then retries in the background for
-   * up to one TTL, and at most a minute. Otherwise the session's lease expires by itself.
+   * about ten minutes, and warns after one TTL. Otherwise the session's lease expires by itself.
    */
   release(): Promise<boolean>;
   async release(ignored?: unknown): Promise<boolean> {

@@ -31,8 +31,9 @@ import {
   type LockRequest,
   Waiter,
 } from "../lock-queue/waiter.ts";
-import { ClientCallContext, queueText, warnOfFailure } from "./call-context.ts";
+import { ClientCallContext, isRetryable, queueText, warnOfFailure } from "./call-context.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
+import { revokeLate } from "./late-revokes.ts";
 import { closing, Session, warnOfLongTtl } from "./session.ts";
 
 const REVOKE_MS_MAX = 60_000;
@@ -198,7 +199,7 @@ class OwnLeaseWaiter extends Waiter {
       // Otherwise the revoke could overtake the grant.
       await this.#entering!.catch(() => {});
       if (this.session !== undefined) await closeSession(this.session);
-      else if (this.#mayExist) await keepRevoking(this.#client, this.lease, this.#ttl);
+      else if (this.#mayExist) await revokeOrWarn(this.#client, this.lease, this.#ttl);
       this.#unregister?.();
       return true;
     };
@@ -208,27 +209,27 @@ class OwnLeaseWaiter extends Waiter {
 
 /** Never rejects: if no member responds, the revoke goes on in the background. */
 function closeSession(session: Session): Promise<void> {
-  return session.close().catch(() => void keepRevoking(session.client, session.lease, session.ttl));
+  return session.close().catch(() => void keepRevoking(session));
 }
 
-/**
- * Retries the revoke for up to one TTL, and for at most a minute. A new leader renews all leases, so after an outage the
- * keys would block their queues for a whole TTL. A late revoke is safe, because no call reuses a lease. Never rejects.
- */
-async function keepRevoking(client: ClientView, lease: LeaseId, ttl: number): Promise<void> {
+/** Only a granted lease gets the late retries. An outage can leave any number of grants without a response. */
+async function keepRevoking({ client, lease, ttl }: Session): Promise<void> {
+  if (isRetryable(await revokeOrWarn(client, lease, ttl), client)) revokeLate(client, lease);
+}
+
+/** Retries the revoke for up to one TTL, and for at most a minute. Returns the error if that fails. Never rejects. */
+async function revokeOrWarn(client: ClientView, lease: LeaseId, ttl: number): Promise<unknown> {
   const timeoutMs = Math.max(CLEANUP_TIMEOUT_MS, Math.min(ttl * 1_000, REVOKE_MS_MAX));
   using context = new ClientCallContext(client, { timeoutMs, what: () => "the revoke" });
-  await context
-    .retry((call) => client.lease.revoke(lease, call))
-    .catch((error: unknown) => {
-      if (StoreError.is(error, "LEASE_NOT_FOUND")) return;
-      warnOfFailure(
-        client,
-        "not revoked",
-        "the lease of a lock was not revoked, and blocks its queue until it expires",
-        error,
-      );
-    });
+  try {
+    await context.retry((call) => client.lease.revoke(lease, call));
+    return undefined;
+  } catch (error) {
+    if (StoreError.is(error, "LEASE_NOT_FOUND")) return undefined;
+    const problem = "the lease of a lock was not revoked, and blocks its queue until it expires";
+    warnOfFailure(client, "not revoked", problem, error);
+    return error;
+  }
 }
 
 export class OwnLeaseHolder extends Holder {
@@ -254,7 +255,7 @@ export class OwnLeaseHolder extends Holder {
       this.#isReleased = true;
       return hadKeys;
     } catch (error) {
-      this.#revoking ??= keepRevoking(session.client, session.lease, session.ttl);
+      this.#revoking ??= keepRevoking(session);
       throw error;
     } finally {
       this.#releasing = undefined;

@@ -2,6 +2,8 @@
 export interface Timer {
   /** Cancels the timer. Safe to call twice. */
   cancel(): void;
+  /** Lets the process exit while the timer is pending. Absent if the timer keeps no process alive, or fires at once. */
+  unref?(): void;
 }
 
 /** A source of time and timers. In a simulation, this is the `VirtualClock`. */

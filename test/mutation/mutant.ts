@@ -57,6 +57,14 @@ export const concurrency = (id: string, what: string, edit: Edit, file: string, 
   probe: { kind: "rule", file: `test/unit/concurrency/${file}.test.ts`, name },
 });
 
+/** Breaks a rule for the time without a quorum, or for the time after it. */
+export const outage = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `outage-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/robustness/simulation/long-outage.test.ts", name },
+});
+
 /** Breaks a rule for the space that readers of the state pin. */
 export const pinned = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `pinned-${id}`,

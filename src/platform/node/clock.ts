@@ -19,6 +19,7 @@ export class NodeTimer implements Timer {
   readonly #callback: () => void;
   #timeout: NodeJS.Timeout;
   #afterIo: NodeJS.Immediate | undefined;
+  #isUnref = false;
 
   constructor(clock: Pick<Clock, "now">, ms: number, callback: () => void, pending?: NodeTimer[]) {
     this.due = clock.now() + ms;
@@ -32,6 +33,11 @@ export class NodeTimer implements Timer {
     this.#leavePending();
     clearTimeout(this.#timeout);
     clearImmediate(this.#afterIo);
+  }
+
+  unref(): void {
+    this.#isUnref = true;
+    this.#timeout.unref();
   }
 
   /** For a timer that waits, after its clock has jumped ahead to `time`. */
@@ -52,7 +58,8 @@ export class NodeTimer implements Timer {
 
   #arm(ms: number): NodeJS.Timeout {
     if (this.#pending !== undefined && this.#index < 0) this.#index = this.#pending.push(this) - 1;
-    return setTimeout(() => this.#fire(), Math.min(Math.ceil(ms) + (ms >= LONG_MS ? 1 : 0), MAX_TIMER_MS));
+    const timeout = setTimeout(() => this.#fire(), Math.min(Math.ceil(ms) + (ms >= LONG_MS ? 1 : 0), MAX_TIMER_MS));
+    return this.#isUnref ? timeout.unref() : timeout;
   }
 
   #fire(): void {

@@ -7,6 +7,7 @@ import {
   lockCase,
   type Mutant,
   nested,
+  outage,
   property,
   shared,
   sharedTest,
@@ -29,6 +30,18 @@ const shards = (id: string, what: string, edit: Mutant["edits"][number], name: s
 });
 
 export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
+  outage(
+    "no-late-revoke",
+    "a client gives up the revoke after one TTL",
+    { in: "keepRevoking", find: "revokeLate(client, lease)", replace: "return" },
+    "are revoked when the quorum is back",
+  ),
+  outage(
+    "endless-revoke",
+    "a client retries a revoke forever",
+    { in: "revokeAll", find: "until <= clock.now()", replace: "false" },
+    "none after ten minutes",
+  ),
   shards(
     "unlisted",
     "a shard goes to a replica that does not list it",

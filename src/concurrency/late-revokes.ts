@@ -1,0 +1,50 @@
+/**
+ * Revokes the leases of locks after a long outage (docs/internals/decisions/0086). A new leader renews all leases, so
+ * their keys would block their queues for one more TTL. A late revoke is safe, because no call reuses a lease.
+ */
+import type { LeaseId } from "../base/ids.ts";
+import type { ClientView } from "../client/namespace.ts";
+import type { OpenSessions } from "../client/open-sessions.ts";
+import { isRetryable } from "./call-context.ts";
+
+const RETRY_FOR_MS = 600_000;
+const ATTEMPT_MS = 2_000;
+const PAUSE_MS = 100;
+/** How many revokes are sent together, once one has got a response. */
+const BATCH = 256;
+
+/** The leases of each client, and until when each is retried. Namespaces share their client's sessions. */
+const leasesOf = new WeakMap<OpenSessions, Map<LeaseId, number>>();
+
+/** Neither `close()` nor the exit of the process waits for this. */
+export function revokeLate(client: ClientView, lease: LeaseId): void {
+  const { clock, sessions } = client.host;
+  const waiting = leasesOf.get(sessions);
+  const leases = (waiting ?? new Map<LeaseId, number>()).set(lease, clock.now() + RETRY_FOR_MS);
+  if (waiting !== undefined) return;
+  leasesOf.set(sessions, leases);
+  void revokeAll(client, leases);
+}
+
+/** During the outage, only one revoke is in flight, however many leases wait. Never rejects. */
+async function revokeAll(client: ClientView, leases: Map<LeaseId, number>): Promise<void> {
+  const { clock, sessions } = client.host;
+  /** Returns false if the lease needs a retry. */
+  const revoke = async (lease: LeaseId): Promise<boolean> => {
+    try {
+      await client.lease.revoke(lease, { timeoutMs: ATTEMPT_MS });
+    } catch (error) {
+      if (isRetryable(error, client)) return false;
+    }
+    leases.delete(lease);
+    return true;
+  };
+  for (let isAvailable = false; leases.size > 0; ) {
+    // If the process has nothing else to do, it exits here.
+    if (!isAvailable) await new Promise<void>((resolve) => clock.after(PAUSE_MS, resolve).unref?.());
+    const batch: readonly LeaseId[] = [...leases.keys()].slice(0, isAvailable ? BATCH : 1);
+    isAvailable = !(await Promise.all(batch.map(revoke))).includes(false);
+    for (const [lease, until] of leases) if (until <= clock.now()) leases.delete(lease);
+  }
+  leasesOf.delete(sessions);
+}
