@@ -10,8 +10,8 @@ import { limitsOf } from "../platform/limits.ts";
 import type { Resources, World } from "../platform/world.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { inspectSnapshot } from "../storage/snapshot-file.ts";
-import { chainTo, conflicts, follows, newestObjectFirst, restorable, without } from "./chain.ts";
-import { decodeLogObject, type LoggedEntry, type LogObject } from "./log-object.ts";
+import { chainTo, conflicts, follows, newestObjectFirst, overlapsBefore, restorable, without } from "./chain.ts";
+import { decodeLogObject, type LoggedEntry, type LogObject, stateHashIn } from "./log-object.ts";
 import { isUpTo, lookUp, type Moment, type MomentLookup } from "./moment.ts";
 import {
   BACKUPS,
@@ -85,6 +85,8 @@ export class Catalog {
   #announced: number | undefined;
   /** Set once a probe has passed. Resolves when its objects are removed. */
   #probed: Promise<void> | undefined;
+  /** The overlaps of old objects that the last comparison has found to agree, by their names. A recovery compares twice. */
+  #agreeing: ReadonlySet<string> = new Set();
 
   constructor(world: CatalogWorld & Partial<Pick<World, "log">>, target: BackupTarget) {
     this.#world = world;
@@ -322,7 +324,46 @@ export class Catalog {
       const isCurrent = ({ generation }: Position): boolean => generation === state.generation;
       const ends = [state, ...(chain?.slice(0, 1) ?? [])].filter(isCurrent);
       const conflicting = objects.filter((each) => ends.some((end) => conflicts(end, each)));
-      return { chain, other: [...others, ...conflicting].filter(isCurrent).sort(newestObjectFirst)[0] };
+      const [other] = [...others, ...conflicting].filter(isCurrent).sort(newestObjectFirst);
+      if (other !== undefined || chain === undefined || !isCurrent(chain[0]!)) return { chain, other };
+      return { chain, other: await this.#strayBefore(chain, objects) };
+    }
+  }
+
+  /** Like `#strayIn`, for the log before the chain. Otherwise a snapshot of one history would hide the other. */
+  async #strayBefore([snapshot, next]: readonly Backup[], objects: readonly Backup[]): Promise<Backup | undefined> {
+    const agreeing = new Set<string>();
+    for (const { earlier, later } of overlapsBefore(objects, snapshot!, next)) {
+      const names = `${nameOf(earlier)} ${nameOf(later)}`;
+      if (!this.#agreeing.has(names)) {
+        const [own, expected] = await Promise.all([earlier, later].map((each) => this.#oldHash(each, earlier.index)));
+        if (own === undefined || expected === undefined) continue;
+        if (own !== expected) return earlier;
+      }
+      agreeing.add(names);
+    }
+    this.#agreeing = agreeing;
+    return undefined;
+  }
+
+  /**
+   * The state hash at this index. Undefined if the object is unreadable, as after the store has archived it. The state does
+   * not need the object, so that is no error, and it does not count as corrupt.
+   */
+  async #oldHash(object: Backup, index: number, isRetry: boolean = false): Promise<string | undefined> {
+    try {
+      const bytes = await this.#download(object, CALL_TIMEOUT_MS);
+      return stateHashIn(object, decodeLogObject(object, bytes, this.#world.checksum), index);
+    } catch (error) {
+      if (!StoreError.is(error) || error.code === "CANCELLED") throw error;
+      if (error.code === "UNAVAILABLE") {
+        // This throws if the whole target is down. An outage must not hide a history.
+        await this.#list(BACKUPS);
+        if (!isRetry) return this.#oldHash(object, index, true);
+      }
+      const fields = { backup: nameOf(object), error: error.message };
+      this.#world.log?.warn(fields, "cannot read an old backup, so a second history in it would go unnoticed");
+      return undefined;
     }
   }
 
@@ -434,19 +475,24 @@ export class Catalog {
 
   /** Also throws the errors of `decodeLogObject`, and adds a corrupt object to `corrupt`. */
   async readLog(object: Backup): Promise<LogObject> {
+    const bytes = await this.#download(object, STALL_TIMEOUT_MS);
+    try {
+      return decodeLogObject(object, bytes, this.#world.checksum);
+    } catch (error) {
+      return this.#blame(object, error);
+    }
+  }
+
+  async #download(object: Backup, timeoutMs: number): Promise<Uint8Array> {
     const chunks: Uint8Array[] = [];
     let bytes = 0;
-    for await (const chunk of this.read(object)) {
+    for await (const chunk of this.read(object, timeoutMs)) {
       // Copy it, because the target may reuse its memory.
       chunks.push(new Uint8Array(chunk));
       bytes += chunk.length;
       if (bytes > object.log!.bytes) break;
     }
-    try {
-      return decodeLogObject(object, concatBytes(chunks), this.#world.checksum);
-    } catch (error) {
-      return this.#blame(object, error);
-    }
+    return concatBytes(chunks);
   }
 
   /** One request after the other would take seconds for a long chain. */
@@ -493,8 +539,8 @@ export class Catalog {
     });
   }
 
-  async *read(backup: Backup): AsyncGenerator<Uint8Array, void, undefined> {
-    if (!(yield* this.#read(nameOf(backup), STALL_TIMEOUT_MS))) throw targetFailed(`${nameOf(backup)} is missing`);
+  async *read(backup: Backup, timeoutMs: number = STALL_TIMEOUT_MS): AsyncGenerator<Uint8Array, void, undefined> {
+    if (!(yield* this.#read(nameOf(backup), timeoutMs))) throw targetFailed(`${nameOf(backup)} is missing`);
   }
 
   delete(backup: Backup): Promise<void> {

@@ -12,6 +12,8 @@ export const CHAIN_OBJECTS_MAX = 256;
 /** A merge replaces at least this many objects, and the result is at least this many times as large as the first. */
 const MERGE_FACTOR = 16;
 const MERGE_BYTES_MAX = 2 << 20;
+/** A start waits for the comparison of old objects, and each overlap takes two reads. */
+export const OLD_OVERLAPS_MAX = 8;
 
 /** Like `newestFirst`. Of the objects that end at one entry, a snapshot is newer than the log before it. */
 export function newestObjectFirst(a: Backup, b: Backup): number {
@@ -68,6 +70,37 @@ export function chainTo(objects: readonly Backup[], state: Position): readonly B
   if (last.generation === state.generation && last.index === state.index) return chain;
   const rest = objects.find((each) => each.generation === state.generation && isLater(each) && follows(each, last));
   return rest && [...chain, rest];
+}
+
+/** Two log objects of one generation. If they have the same history, both have the same state at the end of `earlier`. */
+export interface Overlap {
+  readonly earlier: Backup;
+  readonly later: Backup;
+}
+
+/**
+ * The last places before this snapshot at which a second history would show, newest first. One leader leaves none, because
+ * each of its objects begins where the last one ends. Only a retry, a change of the leader or an interrupted merge does.
+ */
+export function overlapsBefore(
+  objects: readonly Backup[],
+  snapshot: Backup,
+  next: Backup | undefined,
+): readonly Overlap[] {
+  const logs = objects
+    .filter((each) => each.log !== undefined && each.generation === snapshot.generation)
+    .filter((each) => (each.index <= snapshot.index && each.log!.after < snapshot.index) || each === next)
+    // Not by term, because that would separate the objects of two histories.
+    .sort((a, b) => a.index - b.index || a.log!.after - b.log!.after);
+  const overlaps: Overlap[] = [];
+  for (let at = logs.length - 2; at >= 0 && overlaps.length < OLD_OVERLAPS_MAX; at--) {
+    const [earlier, later] = [logs[at]!, logs[at + 1]!];
+    // If two objects end at one index, only the next one shows which of them it follows. An empty one repeats that index.
+    const hasRival = logs[at - 1]?.index === earlier.index && earlier.log!.after < earlier.index;
+    const { after } = later.log!;
+    if (after < earlier.index || (after === earlier.index && hasRival)) overlaps.push({ earlier, later });
+  }
+  return overlaps;
 }
 
 export function logBytesOf(objects: readonly Backup[]): number {

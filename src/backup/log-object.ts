@@ -101,6 +101,12 @@ function read(backup: Backup, reader: ByteReader): LogObject {
   return { verifiedFrom, snapshotVersion, previousHash, entries };
 }
 
+/** The state hash after the entry at this index. Undefined if the object does not have it. */
+export function stateHashIn({ log }: Backup, { previousHash, entries }: LogObject, index: number): string | undefined {
+  if (index === log!.after) return previousHash === "" ? undefined : previousHash;
+  return entries.find((entry) => entry.index === index)?.stateHash;
+}
+
 /** Writes `ENTRY_HEADER_BYTES` and the data. */
 export function writeEntry(writer: ByteWriter, entry: LoggedEntry): void {
   writer.counter(entry.term);

@@ -123,7 +123,8 @@ export class Shipping {
     const time = index <= raftHost.lastIndexAtStart ? 0 : Math.ceil(clock.wallNow());
     const command = kind === "confChange" ? decodeConfChange(data).context : data;
     const entry = { index, term, revision, time, stateHash, data: command, isSealed: generation.isSealed };
-    this.#tail.push(entry, isResponsible() ? this.#shippedIndex : Infinity);
+    // The last uploaded entry stays too, because the next object names its state hash.
+    this.#tail.push(entry, isResponsible() ? this.#shippedIndex - 1 : Infinity);
   }
 
   /** The state no longer follows from the recorded entries. */

@@ -205,6 +205,18 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     { in: "Catalog.#historyIn", find: "conflicts(end, each)", replace: "false" },
     "names two histories",
   ),
+  rollback(
+    "snapshot-hides-history",
+    "a snapshot of one history hides the other",
+    { in: "Catalog.#strayBefore", find: "own !== expected", replace: "false" },
+    "a snapshot does not hide",
+  ),
+  {
+    id: "outage-hides-history",
+    what: "an outage of the target makes the old objects count as unreadable",
+    edits: [{ in: "Catalog.#oldHash", find: "await this.#list(BACKUPS);", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/backup/histories.test.ts", name: "an outage" },
+  },
   backup(
     "replays-overlap",
     "a restore applies the entries of overlapping objects twice",

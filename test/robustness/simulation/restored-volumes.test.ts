@@ -580,10 +580,12 @@ interface Fork {
   readonly isCopySealed?: boolean;
   /** The original uploads a second object. */
   readonly goesOn?: boolean;
+  /** The copy then writes enough for a snapshot, so its chain has no object from the time of the fork. */
+  readonly hasSnapshot?: boolean;
 }
 
 /** The replica is down afterwards, and has the original's disk. The target has the uploads of both sides. */
-async function forked({ original, copy, hasSameTerms = false, isCopySealed = false, goesOn = false }: Fork) {
+async function forked({ original, copy, hasSameTerms, isCopySealed, goesOn, hasSnapshot }: Fork) {
   const rig = await started(25, ONE, withBackup());
   const { objects } = rig.world.backupTarget;
   const write = async (value: string, count: number): Promise<number> => {
@@ -608,6 +610,12 @@ async function forked({ original, copy, hasSameTerms = false, isCopySealed = fal
   toCopy();
   await rig.start(ONE);
   tokens.push(await write("copy", copy));
+  if (hasSnapshot) {
+    for (let i = 0; i < 9; i++)
+      await rig.world.settle(rig.replicas.get("a").client.put("large", new Uint8Array(500_000)));
+    await rig.until(() => backupsOf(rig).some(({ log, index }, _, all) => !log && index === all[0]!.index), 70_000);
+    await backUp(rig);
+  }
   if (isCopySealed) await rig.close("a");
   toOriginal();
   for (const [name, chunks] of hidden) objects.set(name, chunks);
@@ -664,6 +672,39 @@ test("a replica without data does not go on from the seal of one of two historie
   await recoverByUrl(rig, { to: choiceIn(rig.stateOf("a").reason!) });
   await serves(rig);
   expect(await rig.get("a")).toBe("copy");
+});
+
+test.for([
+  { original: 1, copy: 10, hasSameTerms: true },
+  { original: 3, copy: 3, hasSameTerms: true },
+  { original: 6, copy: 1, hasSameTerms: true },
+  { original: 6, copy: 1 },
+])("a snapshot does not hide the other history from a start or from `recover`: %o", async (fork) => {
+  const { rig, originalName } = await forked({ ...fork, hasSnapshot: true, isCopySealed: true });
+  rig.wipe("a");
+  await rig.start(ONE);
+  await rig.until(() => rig.stateOf("a").reason?.includes(`the other has ${originalName}`) === true, 20_000);
+  const refusal = await recoverByUrl(rig).then(String, String);
+  expect(refusal).toContain(`the other has ${originalName}`);
+  const { mayLose } = await recoverByUrl(rig, { to: choiceIn(refusal) });
+  expect(mayLose).toContain("two histories");
+  await serves(rig);
+  expect(await rig.get("a")).toBe("copy");
+
+  await rig.close("a");
+  rig.wipe("a");
+  await rig.start(ONE);
+  await serves(rig);
+});
+
+test("an unreadable object from before the snapshot prevents no start", async () => {
+  const fork = { original: 1, copy: 10, hasSameTerms: true, hasSnapshot: true, isCopySealed: true };
+  const { rig, originalName } = await forked(fork);
+  rig.world.backupTarget.objects.set(originalName, ARCHIVED);
+  rig.wipe("a");
+  await rig.start(ONE);
+  await serves(rig);
+  expect(rig.warnings).toContainEqual(expect.stringMatching(`cannot read an old backup.*${originalName}`));
 });
 
 test("a restore takes one of two histories only by its name", async () => {
