@@ -1,8 +1,9 @@
-# Three members with mutual TLS. First create their certificates:
+# Three members with mutual TLS. Build the image with deploy/Dockerfile, push it to your registry, and set `image` below to it.
+# Before you apply this file, create the members' certificates:
 #   quorate certs init certs --hosts quorate+quorate-0.quorate-peers+quorate-1.quorate-peers+quorate-2.quorate-peers
 #   kubectl create secret generic quorate-certs --from-file=certs/quorate --from-file=certs/client/client.crt --from-file=certs/client/client.key
 # Repeat this before they expire, after "kubectl delete secret quorate-certs". Members reload the files automatically.
-# For more members, or fewer, follow docs/operations/deployment.md#in-kubernetes: "kubectl scale" alone is not enough.
+# For more members, or fewer, follow docs/operations/kubernetes.md#more-members-or-fewer: "kubectl scale" alone is not enough.
 apiVersion: v1
 kind: Service
 metadata:
@@ -57,6 +58,8 @@ spec:
         runAsUser: 1000
         runAsGroup: 1000
         fsGroup: 1000
+        # Otherwise each mount opens the data's files to the group.
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:

@@ -1,5 +1,7 @@
 # An autoscaled Deployment. Each pod has a new name and an empty disk, and nobody types a membership command.
-# Add @aws-sdk/client-s3 to your project, build its image with the Dockerfile, and set BACKUP_URL below to your bucket. Then:
+# A pod's data is deleted with the pod. If the last seconds of writes matter, take statefulset.yaml: see docs/operations/kubernetes.md.
+# Add @aws-sdk/client-s3 to your project, build its image with the Dockerfile, and push the image to your registry.
+# Below, set `image` to that image, with a new tag for each release, and BACKUP_URL to your bucket. Then:
 #   kubectl create secret generic web --from-literal=QUORATE_SECRET="$(openssl rand -hex 32)" \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl apply -f kubernetes.yaml
@@ -24,7 +26,7 @@ spec:
   ports:
     - { name: peer, port: 7401 }
 ---
-# So that draining nodes never evicts all pods at once.
+# So that draining nodes never evicts all pods at once. Give no other pod these labels: with a Job's pod, it allows no eviction.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -46,6 +48,11 @@ spec:
   metrics:
     - type: Resource
       resource: { name: cpu, target: { type: Utilization, averageUtilization: 70 } }
+  behavior:
+    # Kubernetes ranks the pods once for each step. A larger step may empty one node, and leave two voters on another.
+    scaleDown:
+      policies:
+        - { type: Pods, value: 1, periodSeconds: 15 }
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -74,6 +81,8 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: { app: web }
+          # Counts only the pods of one release. Otherwise most rollouts end with two voters on one node. Needs Kubernetes 1.27.
+          matchLabelKeys: [pod-template-hash]
       containers:
         - name: web
           image: web-service

@@ -130,6 +130,16 @@ describe("documents", () => {
     expect(page).toMatch(/^\| `PEER_URL` .* private address/m);
   });
 
+  test("the example's two manifests have the same Services, budget and container, so that one can replace the other", () => {
+    const [deployment, statefulSet] = ["kubernetes", "statefulset"].map((name) => {
+      const text = read(`examples/web-service/${name}.yaml`);
+      return [/^apiVersion.*?^apiVersion: autoscaling/ms, /^ +containers:.*mountPath: .*?$/ms].map(
+        (part) => part.exec(text)![0],
+      );
+    });
+    expect(statefulSet).toEqual(deployment);
+  });
+
   test("the README's example is examples/embedded.ts", () => {
     expect(read("README.md")).toContain(`\`\`\`ts\n${read("examples/embedded.ts").trimEnd()}\n\`\`\``);
   });

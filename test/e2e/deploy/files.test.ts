@@ -32,7 +32,8 @@ test.skipIf(!has("docker-compose"))("docker compose accepts the compose file", (
 });
 
 test.skipIf(!has("kubernetes-validate"))("the manifests match the Kubernetes schemas", () => {
-  accepts("kubernetes-validate", "--strict", "--quiet", "deploy/kubernetes/quorate.yaml", `${EXAMPLE}/kubernetes.yaml`);
+  const manifests = ["deploy/kubernetes/quorate.yaml", `${EXAMPLE}/kubernetes.yaml`, `${EXAMPLE}/statefulset.yaml`];
+  accepts("kubernetes-validate", "--strict", "--quiet", ...manifests);
 });
 
 test.skipIf(!has("systemd-analyze"))("systemd accepts the units", () => {
