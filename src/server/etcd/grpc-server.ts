@@ -191,14 +191,14 @@ export class GrpcListener {
     send([framePrefix(length), ...chunks]);
   }
 
+  /**
+   * As on etcd, the headers go out with the first message, and an earlier error is Trailers-Only. Rust's etcd-client takes
+   * the headers for success: its `watch()` returns when they arrive, and it looks only there for an expired token.
+   */
   #stream(exchange: HttpExchange, handler: Streaming<unknown, unknown>, caller: Caller): void {
     let isClosed = false;
     let headersSent = false;
     const messages = this.#deframer(caller);
-    const begin = (): void => {
-      if (!headersSent) exchange.respond(200, HEADERS);
-      headersSent = true;
-    };
     const call: ServerStream<unknown> = {
       ...caller,
       get writable() {
@@ -206,15 +206,18 @@ export class GrpcListener {
       },
       send: (value) => {
         if (isClosed) return;
-        begin();
+        if (!headersSent) exchange.respond(200, HEADERS);
+        headersSent = true;
         this.#write(exchange, framed(handler.method.response.encode(value, FRAME_PREFIX_BYTES)));
       },
       end: (error) => {
         if (isClosed) return;
         isClosed = true;
         messages.drop();
-        begin();
-        exchange.end(error === undefined ? OK : trailersOf(grpcErrorForCaller(this.#options.service, exchange, error)));
+        const { service } = this.#options;
+        const trailers = error === undefined ? OK : trailersOf(grpcErrorForCaller(service, exchange, error));
+        if (headersSent) exchange.end(trailers);
+        else sendTrailersOnly(exchange, trailers);
       },
     };
     const serving: StreamHandler<unknown> = handler.open(call);
@@ -243,8 +246,6 @@ export class GrpcListener {
       messages.drop();
       serving.cancelled();
     };
-    // Some clients wait for the response headers before they send a request.
-    if (!isClosed) begin();
   }
 
   #write(exchange: HttpExchange, part: Uint8Array): void {
@@ -272,8 +273,12 @@ function trailersOf({ code, message }: GrpcError): Headers {
   return { "grpc-status": String(code), "grpc-message": percentEncoded(message) };
 }
 
-/** Sends the error as a Trailers-Only response. */
 function sendError(exchange: HttpExchange, rejection: GrpcError): void {
-  exchange.respond(200, { ...HEADERS, ...trailersOf(rejection) });
+  sendTrailersOnly(exchange, trailersOf(rejection));
+}
+
+/** A response without a message has its status in the headers. */
+function sendTrailersOnly(exchange: HttpExchange, trailers: Headers): void {
+  exchange.respond(200, { ...HEADERS, ...trailers });
   exchange.end();
 }

@@ -4,6 +4,7 @@
  */
 import { spawn, spawnSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
+import { connect as connectHttp2 } from "node:http2";
 import { join } from "node:path";
 import { expect, it, onTestFinished, vi } from "vitest";
 import { connect } from "../../../src/index.ts";
@@ -12,6 +13,7 @@ import { temporaryDir } from "../../support/directory.ts";
 import { openNode } from "../../support/node.ts";
 import { ROOT } from "../../support/packages.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { expectHeadersWithCreated, expectTrailersOnlyError } from "../../support/stream-headers.ts";
 
 const has = (command: string, option: string): boolean =>
   spawnSync(command, [option], { stdio: "ignore" }).status === 0;
@@ -44,7 +46,7 @@ function run(command: string, args: readonly string[]): void {
   });
 }
 
-/** One client watches over a WebSocket what another writes over gRPC. */
+/** Clients watch over a WebSocket and over gRPC what one of them writes. A stream's headers arrive as they were sent. */
 async function passes(url: string, tls?: CertificateFolder["client"]): Promise<void> {
   const options = { endpoints: [url], ...(tls === undefined ? {} : { tls }) };
   await using reader = await connect(options);
@@ -53,8 +55,21 @@ async function passes(url: string, tls?: CertificateFolder["client"]): Promise<v
   await using watch = reader.watch("a");
   await watch.opened();
   await using writer = await connect({ ...options, protocol: "etcd" });
+  await using grpcWatch = writer.watch("a");
+  await grpcWatch.opened();
   await writer.put("a", "1");
-  expect((await watch.next()).value?.events[0]?.kv.text()).toBe("1");
+  for (const each of [watch, grpcWatch]) expect((await each.next()).value?.events[0]?.kv.text()).toBe("1");
+
+  const session = connectHttp2(
+    url,
+    tls && { ca: readFileSync(tls.trustedCaFile), cert: readFileSync(tls.certFile), key: readFileSync(tls.keyFile) },
+  );
+  try {
+    await expectHeadersWithCreated(session);
+    await expectTrailersOnlyError(session);
+  } finally {
+    session.destroy();
+  }
 }
 
 it.skipIf(!has("nginx", "-v"))("nginx (skipped without it)", async () => {

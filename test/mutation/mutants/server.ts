@@ -50,6 +50,18 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "replayed events are stamped" },
   },
   {
+    id: "k-stream-headers-early",
+    what: "a stream gets its headers before its first message, so that Rust's watch() returns before the watch exists",
+    edits: [
+      {
+        in: "GrpcListener",
+        find: "let headersSent = false;",
+        replace: "let headersSent = true; exchange.respond(200, HEADERS);",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/server/grpc.test.ts", name: "come with the first response of a watch" },
+  },
+  {
     id: "k-watch-merges-revisions",
     what: "an etcd client that keeps up gets several revisions in one response, and may read only the first",
     edits: [{ in: "partsFor", find: "stream.separatesRevisions && !getsWhole", replace: "false" }],

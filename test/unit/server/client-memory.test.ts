@@ -189,8 +189,8 @@ test("unauthenticated callers get few watch streams", async () => {
       .on("error", () => {})
       .resume(),
   );
-  const [trailers] = await once(streams[15]!, "trailers");
-  expect(trailers).toMatchObject({ "grpc-message": "etcdserver: user name is empty" });
+  const [response] = await once(streams[15]!, "response");
+  expect(response).toMatchObject({ "grpc-message": "etcdserver: user name is empty" });
   await node.client().put("a", "");
   for await (const _ of node.client().watch("a", { startRevision: 1 })) break;
 });

@@ -107,6 +107,17 @@ describe("a stream", () => {
     await watch.return(undefined);
   });
 
+  test("of events gets its headers only when the watch exists", async () => {
+    const asked = request(`${url}/v3/watch`, { method: "POST" });
+    const responded = once(asked, "response") as Promise<[IncomingMessage]>;
+    asked.flushHeaders();
+    expect(await Promise.race([responded, post("/v3/kv/put", { key: base64("late") })])).toHaveProperty("json");
+    asked.write(JSON.stringify({ create_request: { key: base64("late") } }));
+    const [response] = await responded;
+    expect(String((await once(response, "data"))[0])).toContain('"created":true');
+    asked.destroy();
+  });
+
   test("of events closes when its only watcher is cancelled", async () => {
     const { json } = await post("/v3/kv/put", { key: base64("old") });
     const { revision } = json.header as Record<string, string>;

@@ -1,12 +1,22 @@
 /** The gRPC server: each etcd service on a real member, called by clients that know nothing of quorate. */
 import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { connect } from "node:http2";
 import type { CallOptions } from "@grpc/grpc-js";
 import { Etcd3 } from "etcd3";
 import { afterAll, describe, expect, test } from "vitest";
 import { nodeChecksum } from "../../../src/platform/node/checksum.ts";
+import { httpUrl } from "../../../src/protocol/urls.ts";
 import { inspectSnapshot } from "../../../src/storage/snapshot-file.ts";
 import { GrpcClient, type Json, type Stream } from "../../support/grpc-client.ts";
 import { openNode } from "../../support/node.ts";
+import {
+  expectHeadersWithCreated,
+  expectTrailersOnlyError,
+  grpcMessage,
+  hasHeaders,
+  openStream,
+} from "../../support/stream-headers.ts";
 
 const member = await openNode({}, afterAll);
 const client = new GrpcClient(new URL(member.clientUrl!).host);
@@ -101,6 +111,36 @@ describe("RangeStream", () => {
   test("does not support a custom sort order", async () => {
     for (const order of [{ sort_order: 2 }, { sort_order: 1, sort_target: 4 }])
       await expect(inChunks({ key: bytes("a"), ...order })).rejects.toMatchObject({ code: 12 });
+  });
+});
+
+describe("the headers of a stream", () => {
+  const session = connect(httpUrl(member.clientUrl!));
+  afterAll(() => session.destroy());
+  const KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+  test("come with the first response of a watch", () => expectHeadersWithCreated(session));
+
+  test("have the error of a stream that fails before its first message", () => expectTrailersOnlyError(session));
+
+  test.each([KEEP_ALIVE, `${KV}/RangeStream`, "/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe"])(
+    "do not come before the request: %s",
+    async (path) => expect(await hasHeaders(session, openStream(session, path))).toBe(false),
+  );
+
+  test("have the status of a stream that ends without a message", async () => {
+    const { stream, headers } = openStream(session, KEEP_ALIVE);
+    stream.resume().end();
+    expect(await headers).toMatchObject({ "grpc-status": "0" });
+  });
+
+  test("leave an error after the first message to the trailers", async () => {
+    const { stream, headers } = openStream(session, KEEP_ALIVE);
+    stream.resume().write(grpcMessage(new Uint8Array(0)));
+    expect(await headers).not.toHaveProperty("grpc-status");
+    // The field number 0 is malformed.
+    stream.write(grpcMessage(Uint8Array.of(0, 0)));
+    expect((await once(stream, "trailers"))[0]).toMatchObject({ "grpc-status": "3" });
   });
 });
 

@@ -76,8 +76,8 @@ test("the keep-alives of an unauthenticated gRPC stream are handled one at a tim
   const stream = session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc" });
   // Three empty messages.
   stream.resume().end(new Uint8Array(15));
-  const [trailers] = await once(stream, "trailers");
-  expect(trailers["grpc-message"]).toContain("user name is empty");
+  const [response] = await once(stream, "response");
+  expect(response["grpc-message"]).toContain("user name is empty");
   expect(dispatch.mock.calls.filter(([{ kind }]) => kind === "leaseKeepAlive")).toHaveLength(1);
 });
 
