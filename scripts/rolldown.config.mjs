@@ -21,8 +21,8 @@ const CHECK_OF_NODE = `if (typeof require("zlib").crc32 !== "function") {
 const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string" ? __filename : process.argv[1]).href';
 
 /**
- * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. Only libraries
- * that cannot be required are bundled, as `devDependencies`.
+ * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. The
+ * `devDependencies` are bundled: libraries that cannot be required, and msgpackr, whose extensions are global.
  */
 export const forNode = (commit) => ({
   input: ENTRIES,
@@ -39,8 +39,6 @@ export const forNode = (commit) => ({
     intro: ({ isEntry }) => (isEntry ? CHECK_OF_NODE : ""),
     // Jest has no `import()`.
     dynamicImportInCjs: false,
-    // The same encoder, without the native addon of the decoder, which quorate does not use.
-    paths: { "msgpackr/pack": "msgpackr/index-no-eval" },
     // Each file slows the start. A group takes its modules with all that they import, unless an earlier group has it.
     codeSplitting: {
       groups: [

@@ -3,6 +3,8 @@
  *
  * Ids are exact, as bigints. Other integers are numbers. Integers above 2^53 - 1 are read as 2^53 - 1, which no
  * counter of a store reaches.
+ *
+ * The application may use the same protobufjs, and change its global settings. So use no method that depends on one.
  */
 import protobuf from "protobufjs/minimal.js";
 import { copyBytes, decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
@@ -16,7 +18,9 @@ const GROUP = 3;
 export const tagOf = (number: number, wire: number): number => number * 8 + wire;
 
 const TWO_32 = 0x1_0000_0000;
-const id = new DataView(new ArrayBuffer(8));
+/** The 64-bit integer that is being read or written. */
+const eight = new DataView(new ArrayBuffer(8));
+const VARINT_BYTES_MAX = 10;
 
 /** Nested transactions are the deepest messages: up to 256 of them (`TXN_DEPTH_MAX`), with two messages each. */
 const DEPTH_MAX = 520;
@@ -29,6 +33,11 @@ const REUSED_BYTES_MAX = 64 << 10;
 export class ProtobufWriter extends protobuf.Writer {
   static #idle: ProtobufWriter | undefined;
   #depth = 0;
+
+  /** The inherited allocator, and its pool, belong to the application too. */
+  static override alloc(size: number): Uint8Array {
+    return new Uint8Array(size);
+  }
 
   /** Returns what `write` writes, after `front` bytes that the caller may overwrite. */
   static encode<T>(layout: { write(to: ProtobufWriter, value: T): void }, value: T, front: number = 0): Uint8Array {
@@ -56,8 +65,8 @@ export class ProtobufWriter extends protobuf.Writer {
   }
 
   id(value: bigint): void {
-    id.setBigInt64(0, value);
-    this.int64({ high: id.getInt32(0), low: id.getInt32(4), unsigned: false });
+    eight.setBigInt64(0, value);
+    this.int64({ high: eight.getInt32(0), low: eight.getInt32(4), unsigned: false });
   }
 
   text(value: string): void {
@@ -108,21 +117,43 @@ export class ProtobufReader extends protobuf.Reader {
 
   /** An int64. */
   integer(): number {
-    const { high, low } = this.int64();
-    return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, high * TWO_32 + (low >>> 0)));
+    const bits = this.#varint64();
+    const value = bits.getInt32(0) * TWO_32 + bits.getUint32(4);
+    return Math.max(Number.MIN_SAFE_INTEGER, Math.min(Number.MAX_SAFE_INTEGER, value));
   }
 
   /** A uint64. */
   count(): number {
-    const { high, low } = this.uint64();
-    return Math.min(Number.MAX_SAFE_INTEGER, (high >>> 0) * TWO_32 + (low >>> 0));
+    const bits = this.#varint64();
+    return Math.min(Number.MAX_SAFE_INTEGER, bits.getUint32(0) * TWO_32 + bits.getUint32(4));
   }
 
   signedId(): bigint {
-    const { high, low } = this.int64();
-    id.setInt32(0, high);
-    id.setInt32(4, low);
-    return id.getBigInt64(0);
+    return this.#varint64().getBigInt64(0);
+  }
+
+  /**
+   * The result is valid until the next call. The inherited `int64()` returns a rounded number in place of a `Long` if
+   * the application has unset `util.Long`.
+   */
+  #varint64(): DataView {
+    let high = 0;
+    let low = 0;
+    for (let shift = 0; shift < 7 * VARINT_BYTES_MAX; shift += 7) {
+      if (this.isAtEnd) throw new RangeError("the message is truncated");
+      const byte = this.buf[this.pos++]!;
+      const bits = byte & 0x7f;
+      if (shift < 32) low |= bits << shift;
+      else high |= bits << (shift - 32);
+      // The fifth byte has bits of both halves.
+      if (shift === 28) high = bits >>> 4;
+      if (byte < 0x80) {
+        eight.setInt32(0, high);
+        eight.setInt32(4, low);
+        return eight;
+      }
+    }
+    throw new RangeError("a varint is too long");
   }
 
   text(): string {

@@ -43,7 +43,7 @@ const bundledCode = (): string =>
 it("has the licences of what it bundles, and loads each dependency", () => {
   const licences = readFileSync(join(project, "node_modules/quorate/dist/LICENSES.txt"), "utf8");
   const bundled = [...licences.matchAll(/^(\S+) \d+\.\d+\.\d+ \(/gm)].map(([, name]) => name!);
-  expect(bundled).toEqual(expect.arrayContaining(["@noble/hashes", "@peculiar/x509", "execa", "preact"]));
+  expect(bundled).toEqual(expect.arrayContaining(["@noble/hashes", "@peculiar/x509", "execa", "msgpackr", "preact"]));
 
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   const code = bundledCode();
@@ -84,6 +84,21 @@ it("creates certificates and serves TLS", async () => {
     await node.close();`;
   writeFileSync(join(dir, "program.mjs"), tls);
   expect(await run(dir, "node", "program.mjs")).toBe("hello\n");
+});
+
+it.each(["msgpackr", "msgpackr/index-no-eval"])("ignores the application's extensions of %s", async (name) => {
+  const dir = folder(`extensions-${name.length}`);
+  // In this checkout, the build and the application find the same msgpackr.
+  const program = `const load = require("node:module").createRequire(${JSON.stringify(join(ROOT, "package.json"))});
+    load("${name}").addExtension({ Class: Uint8Array, type: 7, pack: (bytes) => bytes, unpack: (bytes) => bytes });
+    load("./dist/index.cjs").Node.open().then(async (node) => {
+      const client = node.client();
+      await client.put("greeting", "hello", { prevKv: true });
+      console.log(await client.getText("greeting"));
+      await node.close();
+    });`;
+  writeFileSync(join(dir, "program.cjs"), program);
+  expect(await run(dir, "node", "program.cjs")).toBe("hello\n");
 });
 
 it("passes publint and attw", { tags: ["nightly"], timeout: 600_000 }, async ({ skip }) => {
@@ -136,7 +151,6 @@ it("loads few files, because each one slows the start", async () => {
   const dir = folder("few-files");
   writeFileSync(join(dir, "program.cjs"), 'require("quorate");\nconsole.log(Object.keys(require.cache).join("\\n"));');
   const files = (await run(dir, "node", "program.cjs")).split("\n");
-  expect(files.filter((file) => file.includes("msgpackr-extract"))).toEqual([]);
   const own = files.filter((file) => /quorate.dist/.test(file));
   expect(own.length).toBeGreaterThan(0);
   expect(own.length).toBeLessThanOrEqual(25);

@@ -62,6 +62,19 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/server/grpc.test.ts", name: "come with the first response of a watch" },
   },
   {
+    id: "k-shared-long-setting",
+    what: "ids are read with the application's setting of protobufjs, so that a put loses its lease",
+    edits: [
+      {
+        in: "ProtobufReader",
+        find: "return this.#varint64().getBigInt64(0);",
+        replace:
+          "const { high, low } = this.int64(); eight.setInt32(0, high); eight.setInt32(4, low); return eight.getBigInt64(0);",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/protocol/protobuf.test.ts", name: "64-bit integers are exact" },
+  },
+  {
     id: "k-watch-merges-revisions",
     what: "an etcd client that keeps up gets several revisions in one response, and may read only the first",
     edits: [{ in: "partsFor", find: "stream.separatesRevisions && !getsWhole", replace: "false" }],
