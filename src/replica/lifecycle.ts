@@ -545,7 +545,10 @@ export class Lifecycle implements Stage {
     const notReady = this.#notReady;
     const isDue =
       notReady !== undefined && clock.now() - notReady.since >= (this.#readiness?.warnAfterMs ?? WARN_AFTER_MS);
-    if (isDue && state.reason !== notReady.logged) {
+    // Each retry of a founding changes the reason for a moment. Its failure would then be logged again and again.
+    const { lastFailure } = this.#founder;
+    const isRetry = this.#state?.kind === "claiming" && lastFailure !== undefined && lastFailure === notReady?.logged;
+    if (isDue && !isRetry && state.reason !== notReady.logged) {
       notReady.logged = state.reason;
       log.warn({ reason: state.reason }, NOT_READY);
     }

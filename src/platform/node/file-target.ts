@@ -23,6 +23,9 @@ const READ_BYTES = 256 << 10;
 /** The last code is from the permission model of Node.js. */
 const UNREADABLE: ReadonlySet<string | undefined> = new Set(["EACCES", "EPERM", "ERR_ACCESS_DENIED"]);
 
+/** What `link` fails with on a volume without hard links. */
+const NO_LINKS: ReadonlySet<string | undefined> = new Set(["EPERM", "ENOTSUP", "ENOSYS"]);
+
 /** Runs one short step of a call when it is its turn. */
 type InTurn = <T>(step: () => Promise<T>) => Promise<T>;
 
@@ -211,17 +214,34 @@ function unguarded(root: string): Omit<BackupTarget, "get" | "list"> {
       const path = join(root, name);
       const part = `${path}.${randomUUID()}.part`;
       await write(part, chunksOf(bytes));
-      // Unlike a rename, a link never replaces a file, also on NFS.
-      const isCreated = await link(part, path)
-        .then(() => true, unless("EEXIST"))
-        .finally(() => rm(part, { force: true }));
+      const isCreated = await linkIfAbsent(root, part, path).finally(() => rm(part, { force: true }));
       await syncDirectory(dirname(path));
-      return isCreated === true;
+      return isCreated;
     },
     async delete(name) {
       await ifExists(root, join(root, name), (path) => rm(path).then(() => true));
     },
   };
+}
+
+/**
+ * Returns false if `path` exists. Unlike a rename, a link never replaces a file, also on NFS. Never fall back to `O_EXCL`: on
+ * a mounted bucket, two callers can both win with it.
+ */
+async function linkIfAbsent(root: string, file: string, path: string): Promise<boolean> {
+  try {
+    await link(file, path);
+    return true;
+  } catch (cause) {
+    const { code } = cause as NodeJS.ErrnoException;
+    if (code === "EEXIST") return false;
+    if (!NO_LINKS.has(code)) throw cause;
+    // sshfs reports a name that exists as EPERM.
+    if ((await ifExists(root, path, (name) => stat(name))) !== undefined) return false;
+    // Without the names of the files. They differ each time, so each retry would be logged.
+    const message = `${root} may lack hard links, as a mounted bucket does (link: ${code}). For a bucket, use an s3: URL`;
+    throw new Error(message, { cause });
+  }
 }
 
 /** This machine's clock may be ahead of the volume's. So a file's age counts up to the last change of its directory. */

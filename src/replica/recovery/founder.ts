@@ -137,6 +137,11 @@ export class Founder {
       : undefined;
   }
 
+  /** Like `failure`, but also during the retry. */
+  get lastFailure(): string | undefined {
+    return this.#failure?.text;
+  }
+
   /** Updates `lastRead`, unless that is younger than `intervalMs`. */
   refresh(lists: boolean, intervalMs: number): void {
     this.#polled?.refresh(lists, intervalMs);

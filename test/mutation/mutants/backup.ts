@@ -7,6 +7,12 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "decodeMarker", find: "version !== FORMAT", replace: "version > FORMAT" }],
     probe: { kind: "rule", file: "test/unit/backup/names.test.ts", name: "golden bytes of a marker" },
   },
+  {
+    id: "file-target-eperm-wins",
+    what: "a link that fails with EPERM counts as created if its name exists, so that two replicas win a marker on sshfs",
+    edits: [{ in: "linkIfAbsent", find: "!== undefined) return false;", replace: "!== undefined) return true;" }],
+    probe: { kind: "rule", file: "test/unit/backup/nfs.test.ts", name: "another call has won" },
+  },
   modelled(
     "ignores-generation",
     "a longer log wins over a later generation",

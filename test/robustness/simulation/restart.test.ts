@@ -796,6 +796,21 @@ describe("a healthy start", () => {
     expect(rig.warnings.filter((line) => line.includes("second cluster"))).toEqual([]);
   });
 
+  test("logs once why it cannot start the cluster, although it keeps trying", async () => {
+    const rig = setUp(73, withBackup());
+    const inner = rig.world.backupTarget.through(rig.world.clock);
+    let canCreate = false;
+    const create: BackupTarget["create"] = (name, bytes, signal) =>
+      canCreate ? inner.create(name, bytes, signal) : Promise.reject(new Error("no hard links"));
+    await rig.start(["a"], { backup: { target: { ...inner, create } } });
+    await rig.world.runFor(120_000);
+    expect(rig.warnings).toEqual([
+      "a: this replica is not ready cannot start the cluster: the backup target has failed: no hard links",
+    ]);
+    canCreate = true;
+    await rig.ready(20_000);
+  });
+
   test("logs no warning while a replica copies the data, unless that takes long", async () => {
     const rig = await started(72, THREE, withBackup());
     const warnings = () => rig.warnings.filter((line) => line.startsWith("d: this replica is not ready"));

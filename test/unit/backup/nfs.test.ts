@@ -1,11 +1,12 @@
 /** A `file:` target on an imitation of Linux's NFS client. Synchronous calls play another machine. */
 import { AsyncLocalStorage, createHook } from "node:async_hooks";
-import fs, { chownSync, existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
+import fs, { chownSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join, resolve } from "node:path";
 import { PassThrough, Readable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { messageOf } from "../../../src/base/errors.ts";
 import { recoverAt } from "../../../src/embed/replica-commands.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { fileTarget } from "../../../src/platform/node/file-target.ts";
@@ -17,7 +18,7 @@ const failure = (code: string): Error => Object.assign(new Error(code), { code }
 /** `before` sees each lookup of a path, and may throw. */
 function intercept(before: (call: string, path: string) => void): void {
   const originals = { ...fs.promises };
-  for (const call of ["stat", "open", "opendir", "readdir", "rm"] as const) {
+  for (const call of ["stat", "open", "opendir", "readdir", "rm", "link"] as const) {
     const intercepted = async (...args: unknown[]): Promise<unknown> => {
       before(call, resolve(String(args[0])));
       return Reflect.apply(originals[call], undefined, args);
@@ -106,6 +107,40 @@ test.each([
   const target = fileTarget(join(volume, root));
   const results = await Promise.allSettled([read(target, "a/1"), target.list("a/", signal)]);
   expect(results).toMatchObject([{ status }, { status }]);
+});
+
+describe("if a link fails", () => {
+  const failingLinks = (code: string): string => {
+    intercept((call) => {
+      if (call === "link") throw failure(code);
+    });
+    return temporaryDir();
+  };
+
+  test.each(["EPERM", "ENOTSUP", "ENOSYS"])(
+    "with %s, nothing is created, and the error names hard links",
+    async (code) => {
+      const root = failingLinks(code);
+      const messageFor = (name: string) => fileTarget(root).create(name, Uint8Array.of(1), signal).catch(messageOf);
+      const message = await messageFor("a/1");
+      expect(message).toMatch(/may lack hard links.*s3:/);
+      // Only the same text is logged once.
+      expect(await messageFor("a/2")).toBe(message);
+      expect(readdirSync(join(root, "a"))).toEqual([]);
+    },
+  );
+
+  test("with EPERM for a name that exists, as on sshfs, another call has won", async () => {
+    const root = failingLinks("EPERM");
+    write(root, "a/1", "first");
+    const target = fileTarget(root);
+    expect(await target.create("a/1", Uint8Array.of(1), signal)).toBe(false);
+    expect(await read(target, "a/1")).toBe("first");
+  });
+
+  test("with another error, the caller gets that error", async () => {
+    await expect(fileTarget(failingLinks("EIO")).create("a/1", Uint8Array.of(1), signal)).rejects.toThrow(/^EIO$/);
+  });
 });
 
 test("at most two file calls are in flight, so a silent server leaves threads for the WAL", async () => {
