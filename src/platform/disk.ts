@@ -70,6 +70,11 @@ export interface Database {
   /** The approximate size on disk of a key range, in bytes. Deleted records count until LevelDB has compacted them. */
   storedBytes(gte: Uint8Array, lt: Uint8Array): Promise<number>;
   /**
+   * The approximate size of the tables that a compaction has replaced, and that are still on the disk. LevelDB deletes
+   * such a table after the first compaction at which no reader has it.
+   */
+  obsoleteBytes(): Promise<number>;
+  /**
    * Rewrites the records of a key range, and drops deleted and overwritten ones. Compactions run one at a time, across
    * all databases of the process. Readers see no change.
    */

@@ -21,6 +21,9 @@ export const SMALL_READ_BYTES: number = 256 << 10;
 /** The application and the garbage collector need the rest of the heap. */
 const HEAP_SHARE = 1 / 3;
 
+/** About two of LevelDB's largest compactions. */
+const HEADROOM_MAX = 128 * MIB;
+
 const LOG_MAX = 256 * MIB;
 const LOG_MIN = 4 * MIB;
 /** A segment is this share of the longest log. */
@@ -46,6 +49,8 @@ export interface Limits {
   readonly historyBytes: number;
   /** The dead records that readers of the state may keep on the disk. As much as a disk quota that the volume sets. */
   readonly pinnedBytes: number;
+  /** The free space that readers must leave on the volume: for LevelDB's next compactions, and for a start. 0 without a volume. */
+  readonly headroomBytes: number;
   /** The retained log, which is both in memory and in the WAL. */
   readonly logBytes: number;
   /**
@@ -129,6 +134,7 @@ export function limitsOf(resources: Resources): Limits {
     historyBytes: Math.floor(memory / 16),
     // In memory, each record counts twice against the quota.
     pinnedBytes: resources.isDiskInMemory === true ? Math.floor(memoryQuota / 2) : recordBytes,
+    headroomBytes: volumeBytes === Infinity ? 0 : between(0, volumeBytes / 4, HEADROOM_MAX),
     logBytes,
     segmentBytes: between(MIB, memory / 64, diskSegmentBytes),
     diskSegmentBytes,

@@ -757,6 +757,11 @@ class MemoryDatabase extends OpenItem<DatabaseItem> implements Database {
     });
   }
 
+  /** There are no tables here. */
+  obsoleteBytes(): Promise<number> {
+    return this.runRead(() => 0);
+  }
+
   /** Deleted records take no space here. */
   compact(_gte: Uint8Array, _lt: Uint8Array): Promise<void> {
     return this.runRead(() => {});

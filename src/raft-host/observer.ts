@@ -29,8 +29,6 @@ export interface RaftHostObserver {
   onSnapshotInstalled?(machine: StateMachine): void;
   /** A snapshot has not fit on the disk. The member goes on with its old state, and the leader tries again. */
   onSnapshotDiskFull?(): void;
-  /** Readers of the state pin too much space. End the readers that the cluster does not need. */
-  onTooMuchPinned?(): void;
   /** The member was removed, and gets no more entries. It may keep running for long, but rejects all callers. */
   onRemoved?(): void;
   /** The member stops because of `error`. `stop` follows at once. */

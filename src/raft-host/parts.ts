@@ -154,14 +154,7 @@ export class Parts {
     );
     this.flusher = this.#makeFlusher();
     this.space = new SpaceReclaimer(() => this.state, world.log, this.#limits.diskSegmentBytes);
-    this.pinned = new PinnedSpace({
-      state: () => this.state,
-      space: this.space,
-      limitBytes: this.#limits.pinnedBytes,
-      onOverLimit: () => {
-        for (const observer of this.#events.observers()) observer.onTooMuchPinned?.();
-      },
-    });
+    this.pinned = new PinnedSpace({ ...world, limits: this.#limits, state: () => this.state, space: this.space });
     this.catchUp = new CatchUp({
       ...core,
       world,

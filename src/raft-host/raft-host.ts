@@ -41,7 +41,7 @@ import { checkPeerUrls } from "./membership/membership.ts";
 import type { RaftHostMetrics, RaftHostObserver, Timings } from "./observer.ts";
 import { type CheckedRaftHostOptions, Parts, type Serve } from "./parts.ts";
 import { ProposalFailures } from "./proposal-failures.ts";
-import type { PinnedSpace } from "./state/pinned-space.ts";
+import type { PinnedSpace, Reader } from "./state/pinned-space.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
@@ -425,9 +425,9 @@ export class RaftHost {
 
   /**
    * A point-in-time copy of the state, with everything that this member has applied by now. See `flush`. If writes may
-   * follow, check `pinned.isOverLimit` first.
+   * follow, check `pinned.isOverLimit` first, and name the `reader`.
    */
-  async snapshot(reader?: "backup"): Promise<StateSnapshot> {
+  async snapshot(reader?: Reader): Promise<StateSnapshot> {
     // If an entry is half applied, callers may already have responses to its first requests. The snapshot must include
     // these requests, so wait for the end of the entry.
     await new Promise<void>((resolve) => this.atBoundary(resolve));

@@ -628,6 +628,16 @@ export class StateBackend {
     return (await this.#whileOpen(() => this.#database.sizeBytes())) + (this.#values?.bytes ?? 0);
   }
 
+  /** See `Database.obsoleteBytes`. */
+  obsoleteBytes(): Promise<number> {
+    return this.#whileOpen(() => this.#database.obsoleteBytes());
+  }
+
+  /** Makes LevelDB delete the obsolete tables that no reader has. Unlike `reclaim`, this works while there are readers. */
+  deleteObsolete(): Promise<void> {
+    return this.#whileOpen(() => flushMemtable(this.#database));
+  }
+
   /**
    * Reclaims the disk space of removed revisions. Returns false if a snapshot is open, because LevelDB then frees
    * nothing: retry later. One call at a time.

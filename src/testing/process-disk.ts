@@ -51,6 +51,7 @@ export function guardDisk(disk: Disk, clock: HostClock, life: Gate): Disk {
       snapshot: () => snapshot(inner.snapshot()),
       sizeBytes: () => run(() => inner.sizeBytes()),
       storedBytes: (gte, lt) => run(() => inner.storedBytes(gte, lt)),
+      obsoleteBytes: () => run(() => inner.obsoleteBytes()),
       verify: (pace) => run(() => inner.verify(pace)),
       compact: (gte, lt) => run(() => inner.compact(gte, lt)),
       close: () => run(() => inner.close()),

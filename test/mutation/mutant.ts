@@ -73,6 +73,14 @@ export const pinned = (id: string, what: string, edit: Edit, name: string): Muta
   probe: { kind: "rule", file: "test/unit/server/pinned-space.test.ts", name },
 });
 
+/** Breaks a rule for the tables that readers keep. */
+export const pinnedTables = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `pinned-tables-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/raft-host/pinned-tables.test.ts", name },
+});
+
 export const SIMULATED_SHORTAGE = "test/unit/storage/descriptor-retry.test.ts";
 export const REAL_SHORTAGE = "test/integration/file-descriptors.test.ts";
 /** Breaks a rule for a descriptor shortage. */

@@ -7,6 +7,10 @@ import { isWindows } from "./windows.ts";
 const ACCESS_ADVICE = isWindows
   ? "Check that the member's user may modify the data directory, and that no other application has its files open"
   : "Root can give the data directory to the member's user, with `chown -R`";
+/** LevelDB deletes its obsolete tables only after it has opened, and that writes a table. Their names do not tell them apart. */
+const FULL_ADVICE =
+  "A start needs some free space, and then frees what the member no longer uses. Delete other files on the volume, grow it, " +
+  "or move the data directory to a larger one. Do not delete files in the data directory";
 
 /**
  * `details.reason` of a new `DISK_FAILED` is "corrupt" or "failed". LevelDB passes on only the OS error message, and
@@ -42,7 +46,7 @@ export function diskError(error: unknown, what: string, path: string): StoreErro
     return new StoreError("DISK_FULL", {
       cause: error,
       outcome: "unknown",
-      message: `quorate: the disk is full: ${what} ${path}`,
+      message: `quorate: the disk is full: ${what} ${path}. ${FULL_ADVICE}`,
       details: { path },
     });
   }

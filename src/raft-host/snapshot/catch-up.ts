@@ -71,7 +71,7 @@ export class CatchUp {
     if (mesh === undefined) return;
     this.#sender = new SnapshotSender(mesh, world.clock, world.log, stallTimeoutMs, {
       term: () => driver.soft.term,
-      snapshot: () => options.pinned.open("follower"),
+      snapshot: () => options.pinned.open({ kind: "follower" }),
       isTooMuchPinned: () => options.pinned.isOverLimit,
       checkpoint: options.checkpoint,
       confOf: async (snapshot) => decodeConf(await snapshot.read(CONF_KEY)),

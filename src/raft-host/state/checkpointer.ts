@@ -48,7 +48,7 @@ export interface CheckpointerOptions {
   readonly machine: StateMachine;
   /** The checkpoint from which the key index was loaded, if any. */
   readonly loaded: LoadedCheckpoint | undefined;
-  readonly pinned: Pick<PinnedSpace, "isOverLimit">;
+  readonly pinned: Pick<PinnedSpace, "isOverLimit" | "add">;
   /** A removed member never starts again, and a failed one releases its directory. Neither writes a checkpoint. */
   readonly isOver: () => boolean;
   readonly onFailure: (error: unknown) => void;
@@ -198,12 +198,19 @@ export class Checkpointer {
       isDifferent ||=
         found === "different" || (found === "missing" && state.rewrites === rewrites && totals !== undefined);
     };
+    let isEnded = false;
+    const removeReader = pinned.add({
+      kind: "optional",
+      end: () => {
+        isEnded = true;
+      },
+    });
     let sliceBytes = 0;
     const pause = async (): Promise<void> => {
       sliceBytes = 0;
       await sleep(clock, PAUSE_MS);
       if (this.#isStopped) throw new StoreError("CANCELLED");
-      if (pinned.isOverLimit) throw tooMuchPinned();
+      if (isEnded) throw tooMuchPinned();
     };
     try {
       const found = await state.scrub(visit, (bytes) =>
@@ -221,6 +228,8 @@ export class Checkpointer {
       if (!StoreError.is(error, "DISK_FAILED") && !StoreError.is(error, "UNAVAILABLE")) return onFailure(error);
       this.#retryScrubAt = clock.now() + RETRY_MS;
       log.warn({ error: messageOf(error) }, "could not complete the scrub: the member retries");
+    } finally {
+      removeReader();
     }
   }
 }

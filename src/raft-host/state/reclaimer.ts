@@ -46,6 +46,14 @@ export class SpaceReclaimer {
     else state.pinnedRecordBytes = 0;
   }
 
+  /** Deletes the tables that only closed readers have kept. Never rejects. */
+  async deleteObsolete(): Promise<void> {
+    if (this.#stopped) return;
+    await this.#state()
+      .deleteObsolete()
+      .catch((error: unknown) => this.#warn(error));
+  }
+
   measured(diskBytes: number): void {
     if (!isWasteful(diskBytes, this.#state().keptBytes)) {
       this.#ignoring = 0;
@@ -86,10 +94,13 @@ export class SpaceReclaimer {
     } catch (error) {
       // Otherwise no follower could get a snapshot while the runs fail.
       state.pinnedRecordBytes = 0;
-      // Continue. If the disk is broken, the next WAL write fails too, and stops the member.
-      if (!this.#stopped)
-        this.#log.warn({ error: String(error) }, "could not reclaim the space of compacted revisions");
+      this.#warn(error);
       return false;
     }
+  }
+
+  /** The member continues. If the disk is broken, the next WAL write fails too, and stops it. */
+  #warn(error: unknown): void {
+    if (!this.#stopped) this.#log.warn({ error: String(error) }, "could not reclaim the space of compacted revisions");
   }
 }

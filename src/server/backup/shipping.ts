@@ -217,7 +217,7 @@ export class Shipping {
       await sleep(clock, PINNED_POLL_MS);
       if (!isResponsible()) throw new StoreError("CANCELLED");
     }
-    const state = await raftHost.snapshot("backup");
+    const state = await raftHost.snapshot({ kind: "backup" });
     // Not earlier, because the state must have no write from after its time.
     const time = Math.ceil(clock.wallNow());
     try {

@@ -274,9 +274,11 @@ export class QuotaEnforcer implements RaftHostObserver {
   }
 
   #describePinned(): string {
-    const { bytes, blocker } = this.#options.raftHost.pinned;
+    const { bytes, blocker, roomBytes } = this.#options.raftHost.pinned;
     const dead = `${formatBytes(bytes)} of compacted revisions`;
     if (blocker === undefined) return `a snapshot has ended, and the member is freeing ${dead}. Retry`;
+    if (roomBytes >= 0)
+      return `several snapshots have nearly filled the volume. Retry when one has ended, or ${MORE_SPACE}`;
     const reader = blocker === "backup" ? "the upload of a backup" : "the snapshot for a follower";
     return `${reader} keeps ${dead} from being freed. Retry when it has ended, or ${MORE_SPACE}`;
   }

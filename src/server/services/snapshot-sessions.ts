@@ -55,7 +55,7 @@ export class SnapshotSessions implements RaftHostObserver {
    * started. A snapshot does not count if this member has no leader, because it may lack newer writes.
    */
   lastBackupAt = 0;
-  /** The sessions that `onTooMuchPinned` has ended last. Their clients learn the reason with their next request. */
+  /** The last sessions that have ended because they pinned too much. Their clients learn the reason with their next request. */
   #evicted: readonly number[] = [];
   #opening = 0;
   #stopped = false;
@@ -88,12 +88,6 @@ export class SnapshotSessions implements RaftHostObserver {
     return this.#part(session, signal);
   }
 
-  onTooMuchPinned(): void {
-    if (this.#sessions.size === 0) return;
-    this.#evicted = [...this.#sessions.keys()];
-    for (const session of [...this.#sessions.values()]) this.#close(session);
-  }
-
   stop(): void {
     this.#stopped = true;
     for (const session of [...this.#sessions.values()]) this.#close(session);
@@ -103,8 +97,11 @@ export class SnapshotSessions implements RaftHostObserver {
     if (this.#sessions.size + this.#opening >= SESSIONS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     if (this.#host.raftHost.pinned.isOverLimit) throw tooMuchPinned();
     this.#opening += 1;
+    let session: SnapshotSession | undefined;
+    const end = (): void => session && this.#evict(session);
     try {
-      return await this.#begin(await this.#host.raftHost.snapshot());
+      session = await this.#begin(await this.#host.raftHost.snapshot({ kind: "optional", end }));
+      return session;
     } finally {
       this.#opening -= 1;
     }
@@ -164,6 +161,12 @@ export class SnapshotSessions implements RaftHostObserver {
     } finally {
       forget();
     }
+  }
+
+  #evict(session: SnapshotSession): void {
+    if (session.closed) return;
+    this.#evicted = [...this.#evicted, session.id].slice(-SESSIONS_MAX);
+    this.#close(session);
   }
 
   #endOf(id: number, otherwise: string): StoreError {

@@ -12,6 +12,7 @@ import {
   PLAIN,
   pilot,
   pinned,
+  pinnedTables,
   quota,
   recoveries,
   SIMULATED_SHORTAGE,
@@ -370,7 +371,7 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   pinned(
     "writes",
     "writes go on while a follower's snapshot fills the volume",
-    { in: "PinnedSpace.open", find: "reader !== undefined", replace: "false" },
+    { in: "PinnedSpace.open", find: "reader === undefined", replace: "true" },
     "no new reader is admitted",
   ),
   pinned(
@@ -391,10 +392,34 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
     { in: "SnapshotSender.#stream", find: "this.#host.isTooMuchPinned()", replace: "false" },
     "makes no progress",
   ),
+  pinnedTables(
+    "uncounted",
+    "the tables of slow snapshots fill the volume",
+    { in: "PinnedSpace.#freeBytesIfLow", find: "await state().obsoleteBytes()", replace: "0" },
+    "only the oldest ends",
+  ),
+  pinnedTables(
+    "stay",
+    "the tables of an ended snapshot stay on the full volume",
+    { in: "SpaceReclaimer.deleteObsolete", find: "if (this.#stopped)", replace: "if (true)" },
+    "only the oldest ends",
+  ),
+  pinnedTables(
+    "single",
+    "a single backup near the quota rejects more writes",
+    { in: "PinnedSpace.#endOldest", find: "this.#readers.length < 2", replace: "false" },
+    "rejects no write",
+  ),
+  pinnedTables(
+    "other-files",
+    "no snapshot can be saved from a volume that other files have nearly filled",
+    { in: "PinnedSpace.#freeBytesIfLow", find: "keptBytes > freeBytes", replace: "true" },
+    "snapshots that keep no tables",
+  ),
   {
     id: "pinned-scrub",
     what: "the scrub fills the volume",
-    edits: [{ in: "Checkpointer.#scrub", find: "if (pinned.isOverLimit)", replace: "if (false)" }],
+    edits: [{ in: "Checkpointer.#scrub", find: "if (isEnded)", replace: "if (false)" }],
     probe: { kind: "rule", file: "test/unit/raft-host/checkpoint.test.ts", name: "pin too much space" },
   },
   gray(

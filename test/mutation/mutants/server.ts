@@ -465,7 +465,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   pinned(
     "client",
     "a client's snapshot fills the volume",
-    { in: "SnapshotSessions.onTooMuchPinned", find: "this.#sessions.size === 0", replace: "true" },
+    { in: "SnapshotSessions.#evict", find: "session.closed", replace: "true" },
     "ends before the volume is full",
   ),
   pinned(

@@ -142,7 +142,14 @@ describe("the sum of the sizes", () => {
   };
 
   /** The others count them already, or they are not in memory. */
-  const INCLUDED: Copies = { historyBytes: 0, readBytes: 0, responseBytes: 0, diskSegmentBytes: 0, pinnedBytes: 0 };
+  const INCLUDED: Copies = {
+    historyBytes: 0,
+    readBytes: 0,
+    responseBytes: 0,
+    diskSegmentBytes: 0,
+    pinnedBytes: 0,
+    headroomBytes: 0,
+  };
 
   test("has every row of the table", () => {
     const counted = new Set([ALWAYS, INCLUDED, ...Object.values(SITUATIONS)].flatMap(Object.keys));

@@ -10,6 +10,8 @@ import { SnapshotLoader } from "../../../src/raft-host/snapshot/loader.ts";
 import { type CheckpointWorld, loadWithCheckpoint } from "../../../src/raft-host/state/checkpoint.ts";
 import { Checkpointer } from "../../../src/raft-host/state/checkpointer.ts";
 import { loadStateMachine } from "../../../src/raft-host/state/loading.ts";
+import { PinnedSpace } from "../../../src/raft-host/state/pinned-space.ts";
+import { SpaceReclaimer } from "../../../src/raft-host/state/reclaimer.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import { encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import type { StateMachine } from "../../../src/state-machine/state-machine.ts";
@@ -33,6 +35,12 @@ export async function newDisk(seed: number = 1): Promise<MemoryDisk> {
   return disk;
 }
 
+function pinnedSpaceOf(world: CheckpointWorld, backend: StateBackend): PinnedSpace {
+  const state = (): StateBackend => backend;
+  const limits = { pinnedBytes: 0, headroomBytes: 0 };
+  return new PinnedSpace({ ...world, limits, state, space: new SpaceReclaimer(state, silent) });
+}
+
 export class CheckpointedStore {
   readonly dir: DataDir;
   readonly machine: StateMachine;
@@ -40,7 +48,7 @@ export class CheckpointedStore {
   readonly isFromCheckpoint: boolean;
   readonly logged: string[];
   readonly failures: unknown[] = [];
-  readonly pinned = { isOverLimit: false };
+  readonly pinned: PinnedSpace;
   isRemoved = false;
 
   /** Without `checkpointRevisions`, it ignores the checkpoint. */
@@ -69,6 +77,7 @@ export class CheckpointedStore {
     this.machine = machine;
     this.logged = logged;
     this.isFromCheckpoint = checkpoint !== undefined;
+    this.pinned = pinnedSpaceOf(world, dir.state);
     this.checkpointer = new Checkpointer({
       world,
       state: dir.state,
@@ -182,7 +191,7 @@ export async function expectReceivedEqualsRebuilt(from: CheckpointedStore, file:
   const { machine, checkpoint: loaded } = await loader.finish(state);
   const failures: unknown[] = [];
   const onFailure = (error: unknown) => void failures.push(error);
-  const pinned = { isOverLimit: false };
+  const pinned = pinnedSpaceOf(world, state);
   const checkpointer = new Checkpointer({ world, state, machine, loaded, pinned, isOver: () => false, onFailure });
   checkpointer.start();
   await checkpointer.scrubbed;

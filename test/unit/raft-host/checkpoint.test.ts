@@ -334,7 +334,8 @@ describe("the scrub", () => {
 
   test("ends if readers pin too much space, and that is no corruption", async () => {
     const store = await CheckpointedStore.open(await checkpointed(), 1);
-    store.pinned.isOverLimit = true;
+    store.dir.state.pinnedRecordBytes = 1;
+    store.pinned.check();
     await store.checkpointer.scrubbed;
     expect([store.failures, store.dir.state.hasReaders]).toEqual([[], false]);
     expect(store.logged.at(-1)).toMatch(/could not complete the scrub: the member retries.*must free the space/);

@@ -106,6 +106,36 @@ describe("a client's snapshot", () => {
   });
 });
 
+describe("on a volume that other files have nearly filled", () => {
+  /** Its limit for pinned space is 33 MiB, and less than that is free. */
+  async function besideOtherFiles() {
+    const c = await start(1, { volumeBytes: 200 * MIB });
+    c.world.host(c.cluster.leader!).disk.volumeBytes = 32 * MIB;
+    return c;
+  }
+
+  test("a client's snapshot ends in time, and no write is rejected", async () => {
+    const { world, client } = await besideOtherFiles();
+    const snapshot = client.snapshot();
+    await world.settle(snapshot.next());
+    expect(await overwrite(world, client, 32 * MIB)).toBeUndefined();
+    expect(await failure(world.settle(readAll(snapshot)))).toMatchObject(ENDED);
+    await world.settle(readAll(client.snapshot()));
+  });
+
+  test("writes yield to several readers that the cluster needs, and go on after them", async () => {
+    const { world, client, raftHost } = await besideOtherFiles();
+    const backup = await world.settle(raftHost.snapshot({ kind: "backup" }));
+    const follower = await world.settle(raftHost.snapshot({ kind: "follower" }));
+    expect((await overwrite(world, client, 32 * MIB))?.message).toContain("several snapshots have nearly filled");
+    await world.runFor(5_000);
+    expect(raftHost.machine.alarms.noSpace).toBe(true);
+    await Promise.all([backup.close(), follower.close()]);
+    expect(await world.until(() => !raftHost.machine.alarms.noSpace, 5_000)).toBe(true);
+    expect(await overwrite(world, client, MIB)).toBeUndefined();
+  });
+});
+
 describe("a follower's snapshot", () => {
   /** A follower that needs a snapshot has begun to receive it, and its disk stalls. */
   async function stalled() {
@@ -159,7 +189,7 @@ describe("a follower's snapshot", () => {
     const { world, cluster, client, raftHost } = await start(3);
     const away = cluster.names.find((name) => name !== cluster.leader)!;
     cluster.kill(away, "process");
-    const reader = await world.settle(raftHost.snapshot("backup"));
+    const reader = await world.settle(raftHost.snapshot({ kind: "backup" }));
     await overwrite(world, client, VOLUME_BYTES);
     cluster.start(away);
     await world.runFor(10_000);
@@ -176,7 +206,7 @@ describe("a member that crashes while a snapshot rejects writes", () => {
   ])("leaves no alarm if it %s, although less than a tenth is free", async (_, nodes) => {
     const { world, cluster, client, raftHost } = await start(nodes);
     await fill(world, client, 3.625 * MIB);
-    await world.settle(raftHost.snapshot("backup"));
+    await world.settle(raftHost.snapshot({ kind: "backup" }));
     expect((await overwrite(world, client, VOLUME_BYTES))?.message).toContain("when it has ended");
     await world.runFor(1_000);
     const crashed = cluster.leader!;
@@ -215,7 +245,7 @@ describe("a store without a data directory", () => {
 
   test("rejects writes while a backup pins too much, and advises more memory", async () => {
     const { world, server, client } = await inMemory();
-    const reader = await world.settle(server.raftHost.snapshot("backup"));
+    const reader = await world.settle(server.raftHost.snapshot({ kind: "backup" }));
     expect((await overwrite(world, client, 16 * MIB))?.message).toMatch(/a backup keeps.*memory limit/);
     await world.runFor(1_000);
     await reader.close();

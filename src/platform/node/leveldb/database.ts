@@ -37,6 +37,7 @@ const READ_AHEAD_BYTES = 64 << 10;
 const LAST_KEY = Uint8Array.of(0x7f);
 /** How many records to read at a time from there on. */
 const END_RECORDS = 1_000;
+const ABOVE_ALL_KEYS = Uint8Array.of(0xff);
 /** A compaction opens a new log file, an old table, a new table and the directory. */
 const COMPACTION_FDS = 4;
 
@@ -308,6 +309,12 @@ export class NodeDatabase implements Database {
 
   storedBytes(gte: Uint8Array, lt: Uint8Array): Promise<number> {
     return withDiskErrors("reading", this.#path, () => this.#store.approximateSize(gte, lt));
+  }
+
+  /** The tables that a compaction is still writing count too. */
+  async obsoleteBytes(): Promise<number> {
+    const tableBytes = await measure(this.#directory, ".ldb");
+    return Math.max(0, tableBytes - (await this.storedBytes(EMPTY, ABOVE_ALL_KEYS)));
   }
 
   compact(gte: Uint8Array, lt: Uint8Array): Promise<void> {

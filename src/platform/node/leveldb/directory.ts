@@ -30,10 +30,10 @@ export function isTrustedFileSystem(type: number): boolean {
 }
 
 /**
- * Returns the size of a database's directory, in bytes. Also makes its files private, because LevelDB does not set
- * their modes.
+ * Returns the bytes of a database's files whose names end in `suffix`. Also makes them private, because LevelDB does
+ * not set their modes.
  */
-export async function measure(directory: string): Promise<number> {
+export async function measure(directory: string, suffix: string = ""): Promise<number> {
   const sizeOf = async (name: string): Promise<number> => {
     const path = join(directory, name);
     // LevelDB may have deleted the file meanwhile.
@@ -44,7 +44,7 @@ export async function measure(directory: string): Promise<number> {
     if (isOpenToOthers(found.mode)) await chmod(path, PRIVATE_FILE_MODE).catch(() => {});
     return found.size;
   };
-  const names = await readdir(directory).catch(() => []);
+  const names = (await readdir(directory).catch(() => [])).filter((name) => name.endsWith(suffix));
   let total = 0;
   // A few at a time: the threads wake up less often, and a WAL write still waits only briefly.
   for (let at = 0; at < names.length; at += STAT_CONCURRENCY) {
