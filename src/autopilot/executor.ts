@@ -73,7 +73,7 @@ export interface ExecutorOptions {
   readonly electionTimeoutMs: number;
   /** With them, the last replicas seal the data before they stop. */
   readonly backups: Backups | undefined;
-  /** For how long their clients may go on after all have begun to close. */
+  /** For how long their clients may go on after all have begun to close. It also limits the preparation of a handover. */
   readonly drainMs: number;
   /** Call `run` again. */
   readonly wake: () => void;
@@ -87,6 +87,8 @@ export class Executor {
   readonly #replacedAt = new Map<string, number>();
   /** The term in which this member last led, when it began to, and the members that it has seen since. */
   #leading: { readonly term: Term; readonly since: number; hasTransferred: boolean; ids: MemberId[] } | undefined;
+  /** The last term in which this member has prepared a handover before its own removal. */
+  #preparedIn: Term | undefined;
   /** What is in flight. */
   #pending: Decision | undefined;
   #timer: Timer | undefined;
@@ -115,7 +117,7 @@ export class Executor {
    * this member gives up its leadership first. Returns undefined unless this member leads.
    */
   run(given: Policy, reports: readonly Report[], transfers: boolean): Omit<Plan, "isForming"> | undefined {
-    const { raftHost, clock } = this.#options;
+    const { raftHost, clock, drainMs } = this.#options;
     const now = clock.now();
     const isConnectedTo = (id: MemberId): boolean => raftHost.connectedSince(id) !== undefined;
     const sight = { now, self: raftHost.id, members: raftHost.machine.members(), reports, isConnectedTo };
@@ -149,7 +151,8 @@ export class Executor {
     else if (transfers && successors.length > 0 && !this.#leading.hasTransferred) {
       this.#leading.hasTransferred = true;
       decision = { kind: "wait", reason: "the leader is shutting down" };
-      this.#track(decision, raftHost.transferLeadership(successors.map(({ id }) => id)));
+      const ids = successors.map(({ id }) => id);
+      this.#track(decision, raftHost.handOver(ids, drainMs));
     } else {
       decision = this.#decide(policy, observation);
       const isCopying = members.some((each) => each.isLearner && each.isConnected && !each.isCaughtUp);
@@ -252,7 +255,7 @@ export class Executor {
    * the voters change, the leader commits an entry, and counts only on the members that persist it.
    */
   #decide(policy: Policy, observation: Observation): Decision {
-    const { raftHost, clock } = this.#options;
+    const { raftHost, clock, drainMs } = this.#options;
     const decision = decide(policy, observation);
     // Listed voters exit at once, even with the quorum. If the signal for the others is on its way, the seal needs them.
     const isEarly = ({ shutdown, shutdownMs }: ObservedMember): boolean =>
@@ -266,6 +269,12 @@ export class Executor {
     )
       return decision;
     const wait = { kind: "wait", reason: decision.reason } as const;
+    // A leader that removes itself hands over too. It prepares that before the probe, which must be recent.
+    if (decision.remove.some(({ isLeader }) => isLeader) && this.#preparedIn !== raftHost.soft.term) {
+      this.#preparedIn = raftHost.soft.term;
+      this.#track(wait, raftHost.prepareHandover(drainMs));
+      return wait;
+    }
     const ageMs = clock.now() - this.#probe.at;
     if (ageMs >= PROBE_VALID_MS) {
       this.#track(wait, this.#commitProbe());

@@ -156,10 +156,10 @@ export interface PutOptions {
    * The time to live in seconds. The key expires this long after its last put, and never earlier. No keep-alive is
    * needed. Cannot be combined with `lease` or `ignoreLease`.
    *
-   * **The key can live much longer.** Only time under one leader counts. After each leader election, and each restart
-   * of a single member, the TTL starts again, as in etcd. A long TTL resumes from its last checkpoint, which the leader
-   * writes every 5 minutes. So a key never expires if restarts are more frequent than its TTL. If a value must not be
-   * used after a certain time, such as a one-time code, store that time in the value and check it.
+   * **The key can live much longer.** A planned handover of the leadership, as in a rolling deploy, adds only seconds.
+   * But after a crash of the leader, or a restart of the whole cluster, the TTL may start again, as in etcd. A long TTL
+   * resumes from its last checkpoint. So a key may never expire if these are more frequent than its TTL. If a value must
+   * not be used after a certain time, such as a one-time code, store that time in the value and check it.
    *
    * The put grants a dedicated lease for the key. In a transaction, it does so only if its branch runs. If you write
    * many keys that expire together, grant one lease and use `lease`: that takes less memory.

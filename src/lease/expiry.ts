@@ -7,8 +7,8 @@
  * - Create an `Expiry` only after applying an entry of the leader's own term. By then, all committed checkpoints are known.
  * - Acknowledge a renewal only after a ReadIndex round that began after the renewal arrived, because a deposed leader
  *   cannot complete such a round. Only "renewed" may be acknowledged.
- * - Put the leader's term into the proposals for `due` and `checkpointsDue`, and never forward them. Then an entry of
- *   a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
+ * - Put the leader's term into the proposals for `due`, `checkpointsDue` and `handoverEntry`, and never forward them.
+ *   Then an entry of a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
  * - Name each lease by its `Grant` in these proposals. Then they cannot reach a later lease with the same id.
  *
  * A leader runs the lease clock on from the time that it finds in the state (decision 75). It rounds the clock down,
@@ -56,9 +56,18 @@ export interface TimeToLive {
   readonly grantedTtl: number;
 }
 
+export interface ExpiryOptions {
+  /** Whether a put with a `ttl` has granted the lease, and its key is the only one. */
+  readonly isDedicated: (lease: Lease) => boolean;
+  /** Seconds. A new leader gives a dedicated lease at least this long. */
+  readonly minimumTtl: number;
+  readonly checkpointIntervalMs?: number | undefined;
+}
+
 /** The timers of one leader, in one term. */
 export class Expiry {
   readonly #lessor: Lessor;
+  readonly #options: ExpiryOptions;
   readonly #checkpointIntervalMs: number;
   /** When the leader may revoke each lease. A lease has none if it is in `#revoking`, or its timers have not started. */
   readonly #deadlines = new Timers();
@@ -68,6 +77,8 @@ export class Expiry {
   readonly #revoking = new Map<number, number>();
   /** The leases of the `Checkpoints` in flight, if there are any. */
   #checkpointing: Set<LeaseId> | undefined;
+  /** The same for each entry of a handover. These do not wait for each other. */
+  readonly #handoverEntries = new Map<Checkpoints, Set<LeaseId>>();
   /** The timers of leases from before this term count from here, however late they start. */
   readonly #promotedAt: number;
   /** The lease clock at `#promotedAt`. */
@@ -81,15 +92,16 @@ export class Expiry {
   #now: number;
 
   /**
-   * Each lease gets its full TTL, or what its checkpoint has left, but at least the checkpoint interval.
-   * Call `adopt` until it returns true.
+   * Each lease gets its full TTL, or what its checkpoint has left, but at least the checkpoint interval. For a dedicated
+   * lease, that floor is the minimum TTL. Call `adopt` until it returns true.
    *
    * Unlike etcd, this adds no election timeout to the deadlines. A leader acknowledges a renewal only after a quorum
    * has confirmed its leadership, so all acknowledged renewals are older than this member's election.
    */
-  constructor(lessor: Lessor, now: number, checkpointIntervalMs: number = CHECKPOINT_INTERVAL_MS) {
+  constructor(lessor: Lessor, now: number, options: ExpiryOptions) {
     this.#lessor = lessor;
-    this.#checkpointIntervalMs = checkpointIntervalMs;
+    this.#options = options;
+    this.#checkpointIntervalMs = options.checkpointIntervalMs ?? CHECKPOINT_INTERVAL_MS;
     this.#promotedAt = now;
     this.#promotedClock = lessor.clock;
     this.#now = now;
@@ -132,8 +144,7 @@ export class Expiry {
     const ttlMs = lease.grantedTtl * 1000;
     if (lease.expiresAt === NO_CHECKPOINT) this.#setDeadline(lease, this.#promotedAt + ttlMs);
     else {
-      // The holder may have been unable to renew the lease during the election, so it needs time for that.
-      const leftMs = Math.max((lease.expiresAt - this.#promotedClock) * 1000, this.#checkpointIntervalMs);
+      const leftMs = this.#withFloor(lease, (lease.expiresAt - this.#promotedClock) * 1000);
       this.#deadlines.set(lease.slot, this.#promotedAt + Math.min(leftMs, ttlMs));
       // Also restarts a search that has passed this slot before its timer had started.
       this.#scheduleClock(Math.min(this.#clockDueAt, this.#promotedAt + this.#checkpointIntervalMs));
@@ -149,7 +160,7 @@ export class Expiry {
     this.#tick(now);
     if (this.#revoking.has(lease.slot)) return "revoking";
     this.#setDeadline(lease, Math.max(this.deadlineOf(lease), now + lease.grantedTtl * 1000));
-    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.#checkpointing?.has(lease.id) === true;
+    const hasCheckpoint = lease.expiresAt !== NO_CHECKPOINT || this.#isCheckpointInFlight(lease);
     return hasCheckpoint ? "checkpointed" : "renewed";
   }
 
@@ -186,15 +197,12 @@ export class Expiry {
   checkpointsDue(now: number, limit: number): Checkpoints | undefined {
     const at = this.#tick(now);
     if (this.#checkpointing !== undefined) return undefined;
-    const clock = this.#promotedClock + Math.floor(this.#secondsUntil(at));
+    const clock = this.#clockAt(at);
     const checkpoints: Checkpoint[] = [];
     for (let left = limit; left > 0 && this.#checkpointTimes.earliest <= at; left--) {
       const lease = this.#lessor.at(this.#checkpointTimes.first())!;
-      const deadline = this.deadlineOf(lease);
       this.#checkpointTimes.set(lease.slot, Infinity);
-      if (!this.#isFarAway(deadline, at)) continue;
-      const expiresAt = this.#promotedClock + Math.ceil(this.#secondsUntil(deadline));
-      checkpoints.push({ id: lease.id, serial: lease.serial, remainingTtl: expiresAt - clock });
+      if (this.#isFarAway(this.deadlineOf(lease), at)) checkpoints.push(this.#checkpointOf(lease, clock));
     }
     if (checkpoints.length === 0 && !this.#isClockDue(at)) return undefined;
     this.#checkpointing = new Set(checkpoints.map(({ id }) => id));
@@ -216,6 +224,23 @@ export class Expiry {
     this.#checkpointing = undefined;
   }
 
+  /**
+   * Returns an entry to propose before a handover. It advances the lease clock, and has checkpoints of these leases,
+   * however little time they have left.
+   */
+  handoverEntry(leases: readonly Lease[], now: number): Checkpoints {
+    const clock = this.#clockAt(this.#tick(now));
+    const checkpoints = leases.filter(({ exists }) => exists).map((lease) => this.#checkpointOf(lease, clock));
+    const entry = { clock, checkpoints };
+    this.#handoverEntries.set(entry, new Set(checkpoints.map(({ id }) => id)));
+    return entry;
+  }
+
+  /** Call this once that entry is applied, or is certainly not in the log. */
+  handoverEntrySettled(entry: Checkpoints): void {
+    this.#handoverEntries.delete(entry);
+  }
+
   timeToLive(lease: Lease | undefined, now: number): TimeToLive {
     const at = this.#tick(now);
     if (lease === undefined) return { ttl: -1, grantedTtl: 0 };
@@ -226,6 +251,31 @@ export class Expiry {
   #tick(now: number): number {
     if (now > this.#now) this.#now = now;
     return this.#now;
+  }
+
+  /**
+   * The holder may have been unable to renew the lease during the election, so it needs time for that. A key with a
+   * `ttl` usually has no holder, and would never expire if deploys came more often than the interval.
+   */
+  #withFloor(lease: Lease, leftMs: number): number {
+    if (leftMs >= this.#checkpointIntervalMs) return leftMs;
+    const { isDedicated, minimumTtl } = this.#options;
+    return isDedicated(lease) ? Math.max(leftMs, minimumTtl * 1000) : this.#checkpointIntervalMs;
+  }
+
+  #clockAt(time: number): number {
+    return this.#promotedClock + Math.floor(this.#secondsUntil(time));
+  }
+
+  #checkpointOf(lease: Lease, clock: number): Checkpoint {
+    const expiresAt = this.#promotedClock + Math.ceil(this.#secondsUntil(this.deadlineOf(lease)));
+    // With 0 or less, an overdue lease would get its full TTL again.
+    return { id: lease.id, serial: lease.serial, remainingTtl: Math.max(1, expiresAt - clock) };
+  }
+
+  #isCheckpointInFlight({ id }: Lease): boolean {
+    for (const ids of this.#handoverEntries.values()) if (ids.has(id)) return true;
+    return this.#checkpointing?.has(id) === true;
   }
 
   #setDeadline({ slot }: Lease, deadline: number): void {

@@ -49,6 +49,10 @@ const APPLY_BACKLOG_MAX = 5_000;
 const OWN_PROPOSALS_MAX = 50_000;
 /** Latency is sampled for one in this many commands, because reading the clock costs time. */
 const LATENCY_SAMPLE_INTERVAL = 4;
+/** The longest time for which a leader prepares a handover. */
+const PREPARE_HANDOVER_MS_MAX = 2_000;
+/** How often a wait checks its condition. */
+const POLL_MS = 5;
 
 export interface ProposeOptions {
   /** Builds the configuration change that carries the command as its context. */
@@ -493,12 +497,46 @@ export class RaftHost {
    * longer the leader, or after two election timeouts.
    */
   async transferLeadership(candidates?: readonly MemberId[]): Promise<void> {
-    if (this.soft.role !== "leader") return;
-    const status = this.#parts.raft.status();
-    const progress = status.progress.filter(({ id }) => candidates?.includes(id) ?? true);
-    const best = bestTransferee({ ...status, progress }, this.#parts.driver.limpDetector);
+    const best = this.#bestTransferee(candidates);
     if (best === undefined || !this.transferLeader(best)) return;
     await this.#waitUntil(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
+  }
+
+  /** A planned `transferLeadership`, with `prepareHandover` before it. */
+  async handOver(candidates?: readonly MemberId[], limitMs?: number): Promise<void> {
+    if (this.#bestTransferee(candidates) === undefined) return;
+    await this.prepareHandover(limitMs);
+    if (!this.isStopped) await this.transferLeadership(candidates);
+  }
+
+  /**
+   * Lets the observers record what only this leader knows, for at most `limitMs`. The next leader can do without it. So
+   * a leader with a slow disk does not wait: it delays all writes.
+   */
+  async prepareHandover(limitMs: number = Infinity): Promise<void> {
+    const { clock } = this.#world;
+    const deadline = clock.now() + Math.min(limitMs, PREPARE_HANDOVER_MS_MAX);
+    const isOver = (): boolean => {
+      const detector = this.#parts.driver.limpDetector;
+      if (detector === undefined || this.rejection !== undefined) return true;
+      // Without writes, the last sample may be old. The suspicion expires.
+      return clock.now() >= deadline || (detector.isSlow(this.id) && detector.isSuspect(this.id));
+    };
+    if (isOver()) return;
+    const over = deferred<void>();
+    const timer = clock.every(POLL_MS, () => {
+      if (isOver()) over.resolve();
+    });
+    const prepared = Promise.all(this.#observers.map((observer) => observer.beforeHandover?.(isOver)));
+    await Promise.race([prepared, over.promise]).finally(() => timer.cancel());
+  }
+
+  /** Undefined if there is none, or this member does not lead. */
+  #bestTransferee(candidates: readonly MemberId[] | undefined): MemberId | undefined {
+    if (this.soft.role !== "leader") return undefined;
+    const status = this.#parts.raft.status();
+    const progress = status.progress.filter(({ id }) => candidates?.includes(id) ?? true);
+    return bestTransferee({ ...status, progress }, this.#parts.driver.limpDetector);
   }
 
   /** Accepts no new requests. Resolves when all requests in flight have a response, or after an election timeout. */
@@ -583,7 +621,7 @@ export class RaftHost {
     const { clock } = this.#world;
     const deadline = clock.now() + timeoutMs;
     await new Promise<void>((resolve) => {
-      const timer = clock.every(5, () => {
+      const timer = clock.every(POLL_MS, () => {
         if (!done() && clock.now() < deadline) return;
         timer.cancel();
         resolve();

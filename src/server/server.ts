@@ -348,7 +348,7 @@ export class Server implements Service {
 
   async #shutDown(transferLeadership: boolean): Promise<void> {
     const raftHost = this.#raftHost;
-    if (transferLeadership) await raftHost.transferLeadership();
+    if (transferLeadership) await raftHost.handOver();
     if (raftHost.isStopped) return;
     // Fail the lock waiters before the Raft host stops: each has a key in the queue, and must still delete it.
     this.#locks.end(new StoreError("STOPPED"));

@@ -4,6 +4,7 @@ import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import type { Store } from "../kv/store.ts";
 import type { Budget, Slices } from "../kv/time-slicing.ts";
 import type { PutLeases } from "../kv/txn.ts";
+import type { Lease } from "../lease/lease.ts";
 import type { EmptiedLease, Lessor } from "../lease/lessor.ts";
 import { endsWithLease } from "../protocol/lock-keys.ts";
 import { type PutRequest, TTL_MAX } from "../protocol/requests.ts";
@@ -80,6 +81,13 @@ export function revokeIfDedicated({ store, lessor, counts }: LeaseContext, { lea
   if (lease.keyCount > 0 || !isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key)))) return;
   lessor.revoke(lease.id);
   counts.leasesRevoked += 1;
+}
+
+/** Whether a put with a `ttl` has granted the lease, and its key is the only one. Then no lock or session depends on it. */
+export function isDedicatedToOnlyKey(store: Store, lease: Lease): boolean {
+  if (lease.keyCount !== 1) return false;
+  const [key] = lease.keys;
+  return isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key!)));
 }
 
 export function* revokeDedicated(context: LeaseContext, budget: Budget): Slices<void> {

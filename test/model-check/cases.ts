@@ -42,6 +42,9 @@ const leases = (budget: LeasesBudget, times?: LeaseTimes) => async (): Promise<M
   return new LeasesModel(budget, times);
 };
 
+/** The lease is too short for a periodic checkpoint. */
+const HANDOVERS: LeaseTimes = { ttl: 3, checkpointInterval: 9, minimumTtls: { 1: 1, 2: 1 } };
+
 const lockQueue = (options: LockOptions) => async (): Promise<Model> => {
   const { LockQueueModel } = await open<typeof import("./lock-queue.ts")>("lock-queue.ts");
   return new LockQueueModel(options);
@@ -187,6 +190,47 @@ export const CASES: readonly Case[] = [
     what: "the same while the lease gets a checkpoint, from which a new leader counts",
     model: leases({ seconds: 6, grant: 1, elect: 1, restart: 1 }, { ttl: 5, checkpointInterval: 1 }),
     worlds: 60_898,
+    long: true,
+  },
+  {
+    name: "leases/handover",
+    what: "two planned handovers, which must not give a key its ttl again",
+    model: leases({ seconds: 6, prepare: 2, elect: 2, isPlanned: true }, HANDOVERS),
+    worlds: 10_923,
+    long: true,
+  },
+  {
+    name: "leases/handover-renew",
+    what: "a renewal around a handover, whose transfer may fail",
+    model: leases({ seconds: 4, prepare: 1, renew: 1, elect: 1 }, HANDOVERS),
+    worlds: 25_906,
+    long: true,
+  },
+  {
+    name: "leases/handover-late",
+    what: "a handover, and a second in which nothing happens",
+    model: leases({ seconds: 4, prepare: 1, elect: 1, late: 1 }, HANDOVERS),
+    worlds: 15_570,
+  },
+  {
+    name: "leases/handover-rewrite",
+    what: "a client writes the key again around a handover, with the same lease id",
+    model: leases({ seconds: 4, prepare: 1, grant: 1, elect: 1 }, HANDOVERS),
+    worlds: 72_532,
+    long: true,
+  },
+  {
+    name: "leases/handover-periodic",
+    what: "a renewal, while a handover and the periodic checkpoints both have entries in flight",
+    model: leases({ seconds: 3, prepare: 1, renew: 1, elect: 1 }, { ...HANDOVERS, checkpointInterval: 1 }),
+    worlds: 62_403,
+    long: true,
+  },
+  {
+    name: "leases/handover-older",
+    what: "a renewal and two new leaders after a handover. One member is of version 0.1.0",
+    model: leases({ seconds: 3, prepare: 1, renew: 1, elect: 2 }, { ...HANDOVERS, minimumTtls: { 1: 1 } }),
+    worlds: 160_714,
     long: true,
   },
   {

@@ -2,7 +2,7 @@
  * Model checking of leases: a lease lives for its full TTL after each renewal, and expires without one. Two members run
  * the real `LeaseExpirer` and `PrimaryLessorService` on the real state machine. The log, the leader, time and the holder of one lease are
  * modelled. A second lease, which nobody renews, may keep the lease clock running. A client may
- * end the first lease, and grant its id again.
+ * end the first lease, and grant its id again. A leader may prepare a handover, whether or not an election follows.
  */
 import { AsyncLocalStorage } from "node:async_hooks";
 import { StoreError } from "../../src/base/errors.ts";
@@ -41,6 +41,11 @@ export interface Times {
   readonly checkpointInterval: number;
   /** The TTL of the second lease, if there is one. */
   readonly otherTtl?: number;
+  /**
+   * By member, the least time that it gives the first lease as a new leader. The default is the checkpoint interval.
+   * Such a member prepares no handover either, so it behaves like one of version 0.1.0.
+   */
+  readonly minimumTtls?: { readonly [member: number]: number };
 }
 
 const firstEntries = ({ ttl, otherTtl }: Times): readonly Uint8Array[] => [
@@ -76,6 +81,7 @@ type Input =
   /** A quorum confirms all its reads so far. The responses arrive now or later. */
   | { readonly kind: "answer"; readonly index: number; readonly committed: readonly Entry[] | undefined }
   | { readonly kind: "hear"; readonly committed: readonly Entry[] }
+  | { readonly kind: "prepare" }
   | { readonly kind: "restart" };
 
 interface Output {
@@ -98,6 +104,8 @@ interface View {
   readonly asks: boolean;
   /** Responses to its reads are in flight. */
   readonly hears: boolean;
+  /** It waits for the checkpoints of a handover. */
+  readonly prepares: boolean;
 }
 
 /** Timers run only when the model says so, and arbitrarily late. */
@@ -175,6 +183,7 @@ class Member implements Live<Input & Moment, Output> {
   #rounds = 0;
   /** The renewals in flight, each with its number and arrival time. */
   readonly #holders = new Set<string>();
+  #preparations = 0;
   #crash: unknown;
   #moment: Moment = { seconds: 0, next: 0 };
   #proposed: Uint8Array[] = [];
@@ -225,6 +234,9 @@ class Member implements Live<Input & Moment, Output> {
       case "hear":
         this.#hear(input.committed);
         break;
+      case "prepare":
+        void this.#prepare();
+        break;
       case "restart":
         this.#restart();
     }
@@ -243,6 +255,7 @@ class Member implements Live<Input & Moment, Output> {
         isAwaited: this.#holders.size > 0,
         asks: this.#pendingReads.some(({ index }) => index === undefined),
         hears: this.#pendingReads.some(({ index }) => index !== undefined),
+        prepares: this.#preparations > 0,
       },
     };
   }
@@ -258,6 +271,7 @@ class Member implements Live<Input & Moment, Output> {
       this.#pendingReads,
       [...this.#readers].map(({ name, round }) => `${name} ${this.#rounds - round}`).sort(),
       this.#holders,
+      this.#preparations,
     ];
     const text = `${this.#clock} ${print(parts, WITHOUT)}`;
     // Two states are the same if all their times are equally long ago.
@@ -274,10 +288,12 @@ class Member implements Live<Input & Moment, Output> {
 
   #keep(): void {
     const member = this;
+    const minimumTtl = this.#times.minimumTtls?.[this.#id] ?? this.#times.checkpointInterval;
     const options: LeaseExpirerOptions & PrimaryLessorServiceOptions = {
       clock: this.#clock,
       // A timer that is a step late is not late.
       heartbeatIntervalMs: STEP_MS / 3,
+      electionTimeoutMs: Math.floor((STEP_MS * minimumTtl) / 1.5),
       leaseCheckpointIntervalMs: STEP_MS * this.#times.checkpointInterval,
       raftHost: {
         get soft() {
@@ -321,6 +337,12 @@ class Member implements Live<Input & Moment, Output> {
     } finally {
       this.#holders.delete(holder);
     }
+  }
+
+  async #prepare(): Promise<void> {
+    this.#preparations += 1;
+    await this.#expirer.beforeHandover(() => false).catch((error: unknown) => (this.#crash = error));
+    this.#preparations -= 1;
   }
 
   #propose(command: Command, onlyInTerm: Term | undefined): Promise<Applied> {
@@ -419,18 +441,23 @@ export interface Budget {
   readonly restart?: number;
   /** A client ends the lease in one of the `ENDS`, and grants its id again. */
   readonly grant?: number;
+  /** A leader prepares a handover. Without an election, its transfer has failed. */
+  readonly prepare?: number;
+  /** Each election follows at once on a complete preparation. It may then add only the minimum TTL to the first lease. */
+  readonly isPlanned?: boolean;
 }
 
-const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart", "grant"] as const;
+const KINDS = ["seconds", "late", "slow", "renew", "elect", "restart", "grant", "prepare"] as const;
 type Kind = (typeof KINDS)[number];
-const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART, GRANT] = [0, 1, 2, 3, 4, 5, 6] as const;
+const [SECOND, LATE, SLOW, RENEW, ELECT, RESTART, GRANT, PREPARE] = [0, 1, 2, 3, 4, 5, 6, 7] as const;
 /** The events without a budget. */
-const [TURN, COMMIT, APPLY, LEARN, CONFIRM_READS, HEAR, END] = [7, 8, 9, 10, 11, 12, 13] as const;
+const [TURN, COMMIT, APPLY, LEARN, CONFIRM_READS, HEAR, END] = [8, 9, 10, 11, 12, 13, 14] as const;
 const MEMBERS = [1, 2] as const;
 
 // The layout of a world. Times are in seconds. `ENDED` is 0 until the lease expires. The lease has not been renewed since
-// `BEGUN`. These times are those of the newest grant, which has the number `SERIAL`.
-const [USED, LOG, NOW, PROMISED, ENDED, BEGUN, SERIAL, OF_MEMBERS] = [0, 1, 2, 3, 4, 5, 6, 7];
+// `BEGUN`. These times are those of the newest grant, which has the number `SERIAL`. With `isPlanned`, `PREPARED` is 1 if the
+// leader has begun to prepare a handover in this second.
+const [USED, LOG, NOW, PROMISED, ENDED, BEGUN, SERIAL, PREPARED, OF_MEMBERS] = [0, 1, 2, 3, 4, 5, 6, 7, 8];
 /** Each member has a state, the time when its timers last ran, the seconds that its clock has missed, and its clock's last time. */
 const [STATE, TURNED, MISSED, CLOCK] = [0, 1, 2, 3];
 /** When each renewal arrived. */
@@ -458,6 +485,7 @@ export class LeasesModel implements Model {
       isAwaited: false,
       asks: false,
       hears: false,
+      prepares: false,
     };
     this.#views = MEMBERS.map(() => [view]);
     const start = new Array<number>(RENEWALS + (budget.renew ?? 0)).fill(0);
@@ -500,7 +528,10 @@ export class LeasesModel implements Model {
     if (this.#has(world, "renew")) for (const leader of leaders) add(RENEW, leader);
     if (this.#has(world, "grant"))
       for (const leader of leaders) for (const i of ENDS.keys()) add(GRANT, leader + 4 * i);
-    if (this.#has(world, "elect"))
+    if (this.#has(world, "prepare"))
+      for (const leader of leaders) if (this.#times.minimumTtls?.[leader] !== undefined) add(PREPARE, leader);
+    const isPrepared = world[PREPARED] === 1 && !this.#view(world, logs.leader(log)).prepares;
+    if (this.#has(world, "elect") && (isPrepared || this.#budget.isPlanned !== true))
       for (const member of MEMBERS) if (!logs.isBehind(log, member)) this.#elections(world, member, add);
     return events;
   }
@@ -536,6 +567,10 @@ export class LeasesModel implements Model {
           world[LOG] = this.#logs.append(world[LOG]!, argument % 4, encodeEnvelope(envelopeOf(command)));
         }
         break;
+      case PREPARE:
+        if (this.#budget.isPlanned === true && argument === this.#logs.leader(world[LOG]!)) world[PREPARED] = 1;
+        this.#take(world, argument, "prepare", () => ({ kind: "prepare" }));
+        break;
       case RESTART:
         world[USED]! += 1 << (4 * ELECT);
         this.#elect(world, argument, true);
@@ -567,6 +602,7 @@ export class LeasesModel implements Model {
         this.#end(world);
         return undefined;
     }
+    if (world[NOW] !== before[NOW] || kind === ELECT || kind === RESTART) world[PREPARED] = 0;
     if (!this.#has(world, "elect")) {
       for (const member of MEMBERS) if (!this.#matters(world, member)) world.fill(0, at(member, 0), at(member, 4));
     }
@@ -585,6 +621,8 @@ export class LeasesModel implements Model {
         return `the holder asks member ${argument} to renew the lease`;
       case GRANT:
         return `a client sends ${ENDS[argument >>> 2]!.kind} to member ${argument % 4}, and grants the id again`;
+      case PREPARE:
+        return `member ${argument} prepares a handover`;
       case ELECT:
       case RESTART: {
         const { member, kept, count } = electionOf(argument);
@@ -710,7 +748,12 @@ export class LeasesModel implements Model {
       world[ENDED] = 0;
       world[PROMISED] = world[NOW]! + this.#times.ttl;
     }
-    if (isNewTerm || serial > before) world[BEGUN] = world[NOW]!;
+    if (serial > before) world[BEGUN] = world[NOW]!;
+    else if (isNewTerm) {
+      const { ttl, minimumTtls } = this.#times;
+      const given = this.#budget.isPlanned === true ? minimumTtls![member]! : ttl;
+      world[BEGUN] = Math.max(world[BEGUN]!, world[NOW]! + given - ttl);
+    }
     this.#judge(world);
   }
 

@@ -8,11 +8,14 @@
 import { StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { Expiry } from "../../lease/expiry.ts";
+import { handoverBatches } from "../../lease/handover.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
+import { minimumTtl } from "../../lease/ttl.ts";
 import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { isDedicatedToOnlyKey } from "../../state-machine/put-leases.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
 /** The shortest time between two checks of the deadlines, and so how late a lease may expire in a healthy cluster. */
@@ -29,10 +32,13 @@ const REVOKES_MIN = 256;
 const CHECKPOINTS_MAX = 1_000;
 /** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
 const LEASES_PER_ITERATION = 2_000;
+/** The maximum number of entries that a handover has in flight. Each write waits for those before it. */
+const HANDOVER_ENTRIES_MAX = 4;
 
 export interface LeaseExpirerOptions {
   readonly clock: Clock;
   readonly heartbeatIntervalMs: number;
+  readonly electionTimeoutMs: number;
   readonly leaseCheckpointIntervalMs?: number | undefined;
   readonly raftHost: Pick<RaftHost, "soft" | "machine" | "propose" | "linearizable">;
 }
@@ -47,6 +53,8 @@ export interface Primary {
   readonly clearing: Map<number, Promise<void>>;
   /** How many keys the revokes in flight delete, as counted when each was proposed. */
   keysInFlight: number;
+  /** Set until all entries of a handover are settled. */
+  handover: Promise<void> | undefined;
 }
 
 export class LeaseExpirer implements RaftHostObserver {
@@ -103,16 +111,37 @@ export class LeaseExpirer implements RaftHostObserver {
   /** Promotes this member to primary lessor if it is now the leader, and demotes it if it no longer is. */
   onRoleChange(): void {
     if (this.#stopped) return;
-    const { clock, raftHost, leaseCheckpointIntervalMs } = this.#options;
+    const { clock, raftHost, electionTimeoutMs, leaseCheckpointIntervalMs } = this.#options;
     const { machine, soft } = raftHost;
     const { role, term } = soft;
     if (this.#primary !== undefined && !this.isCurrent(this.#primary)) this.#demote();
     if (this.#primary !== undefined || role !== "leader") return;
     // All checkpoints of earlier leaders come before the first entry of this term.
     if (machine.applied.term !== term) return;
-    const expiry = new Expiry(machine.lessor, clock.now(), leaseCheckpointIntervalMs);
-    this.#primary = { term, expiry, revokeWaiters: new Map(), clearing: new Map(), keysInFlight: 0 };
+    const expiry = new Expiry(machine.lessor, clock.now(), {
+      isDedicated: (lease) => isDedicatedToOnlyKey(machine.store, lease),
+      minimumTtl: minimumTtl(electionTimeoutMs),
+      checkpointIntervalMs: leaseCheckpointIntervalMs,
+    });
+    this.#primary = {
+      term,
+      expiry,
+      revokeWaiters: new Map(),
+      clearing: new Map(),
+      keysInFlight: 0,
+      handover: undefined,
+    };
     this.#adopt(this.#primary);
+  }
+
+  /** Checkpoints the keys with a `ttl`, so that the next leader does not start them again. Concurrent callers share this. */
+  async beforeHandover(isOver: () => boolean): Promise<void> {
+    const primary = this.#primary;
+    if (primary === undefined || !this.isCurrent(primary)) return;
+    primary.handover ??= this.#checkpointDedicated(primary, isOver).finally(() => {
+      primary.handover = undefined;
+    });
+    await primary.handover;
   }
 
   /** Whether this member is still the primary lessor of that term. Check it after each `await`. */
@@ -247,6 +276,31 @@ export class LeaseExpirer implements RaftHostObserver {
         if (isRejected(error)) settled("rejected");
       },
     );
+  }
+
+  async #checkpointDedicated(primary: Primary, isOver: () => boolean): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    const { lessor, store } = raftHost.machine;
+    const inFlight: Promise<void>[] = [];
+    for (const batch of handoverBatches(lessor, (lease) => isDedicatedToOnlyKey(store, lease), CHECKPOINTS_MAX)) {
+      if (batch === "pause") await new Promise<void>((resolve) => clock.defer(resolve));
+      else inFlight.push(this.#proposeHandoverEntry(primary, batch));
+      if (inFlight.length === HANDOVER_ENTRIES_MAX) await inFlight.shift();
+      if (isOver() || !this.isCurrent(primary)) break;
+    }
+    await Promise.all(inFlight);
+  }
+
+  /** Never rejects. The leases of a rejected entry get no checkpoint. */
+  async #proposeHandoverEntry({ term, expiry }: Primary, leases: readonly Lease[]): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    const entry = expiry.handoverEntry(leases, clock.now());
+    try {
+      await raftHost.propose({ kind: "leaseCheckpoint", term, ...entry }, Infinity, { onlyInTerm: term });
+    } catch (error) {
+      if (!isRejected(error)) return;
+    }
+    expiry.handoverEntrySettled(entry);
   }
 
   #adopt(primary: Primary): void {

@@ -150,6 +150,12 @@ export class MemberService {
     const { raftHost, clock } = this.#options;
     if (raftHost.soft.role !== "leader") throw new StoreError("NOT_LEADER");
     if (target === raftHost.id) return;
+    if (raftHost.conf.voters.includes(target)) {
+      // The transfer needs time too.
+      await raftHost.prepareHandover((deadline - clock.now()) / 2);
+      raftHost.requireRunning();
+      if (raftHost.soft.role !== "leader") throw new StoreError("NOT_LEADER");
+    }
     if (!raftHost.conf.voters.includes(target) || !raftHost.transferLeader(target)) {
       throw new StoreError("BAD_LEADER_TRANSFEREE");
     }

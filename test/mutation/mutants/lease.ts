@@ -1,7 +1,18 @@
+import type { Edit } from "../../support/mutate.ts";
 import { CRASHES, LEASE, LEASES_QUIET, type Mutant, PARTED, recovered, sim } from "../mutant.ts";
 
 const LEASES = sim(10, { seconds: 25, workload: "leases", faults: PARTED });
 const LEASES_CRASH = sim(8, { seconds: 25, workload: "leases", faults: CRASHES });
+
+const UNIT = "test/unit/server/lease-expiry.test.ts";
+const SIMULATED = "test/robustness/simulation/ttl-handovers.test.ts";
+/** Breaks a rule for keys with a `ttl` at a handover. */
+const handover = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
+  id: `l-handover-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file, name },
+});
 
 export const LEASE_MUTANTS: readonly Mutant[] = [
   {
@@ -44,7 +55,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   {
     id: "l-checkpoint-stays",
     what: "a new leader counts from a checkpoint that is older than the last renewal",
-    edits: [{ in: "Expiry.renew", find: "this.#checkpointing?.has(lease.id) === true", replace: "false" }],
+    edits: [{ in: "Expiry.#isCheckpointInFlight", find: "this.#checkpointing?.has(id) === true", replace: "false" }],
     probe: LEASE,
   },
   {
@@ -91,8 +102,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "Expiry.checkpointsDue",
-        find: "this.#secondsUntil(at)",
-        replace: "this.#secondsUntil(at + this.#checkpointIntervalMs)",
+        find: "this.#clockAt(at)",
+        replace: "this.#clockAt(at + this.#checkpointIntervalMs)",
       },
     ],
     probe: { kind: "small", cases: ["leases/clock-leaders"] },
@@ -106,13 +117,13 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   {
     id: "l-clock-rounds-up",
     what: "the lease clock is ahead of the time that has passed",
-    edits: [{ in: "Expiry.checkpointsDue", find: "Math.floor", replace: "Math.ceil" }],
+    edits: [{ in: "Expiry.#clockAt", find: "Math.floor", replace: "Math.ceil" }],
     probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "round the lease clock down" },
   },
   {
     id: "l-clock-no-minimum",
     what: "a new leader gives a lease less than five minutes",
-    edits: [{ in: "Expiry.deadlineOf", find: "* 1000, this.#checkpointIntervalMs)", replace: "* 1000, 0)" }],
+    edits: [{ in: "Expiry.#withFloor", find: "isDedicated(lease)", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "gets five minutes" },
   },
   {
@@ -127,6 +138,60 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Expiry.adopt", find: "this.deadlineOf(lease)", replace: "void lease" }],
     probe: LEASE,
   },
+  {
+    id: "l-handover-overlooked",
+    what: "a renewal overlooks the checkpoint that a handover has in flight",
+    edits: [{ in: "Expiry.#isCheckpointInFlight", find: "ids.has(id)", replace: "false" }],
+    probe: { kind: "small", cases: ["leases/handover-renew"] },
+  },
+  {
+    id: "l-handover-high-floor",
+    what: "a new leader gives a key with a ttl five minutes, whatever its checkpoint has left",
+    edits: [{ in: "Expiry.#withFloor", find: "isDedicated(lease)", replace: "false" }],
+    probe: { kind: "small", cases: ["leases/handover"] },
+  },
+  handover(
+    "rounds-down",
+    "a checkpoint is before the deadline",
+    { in: "Expiry.#checkpointOf", find: "Math.ceil", replace: "Math.floor" },
+    UNIT,
+    "passes on the time that a key has left, rounded up",
+  ),
+  handover(
+    "overdue",
+    "an overdue key gets its whole ttl again",
+    { in: "Expiry.#checkpointOf", find: "Math.max(1,", replace: "Math.max(0," },
+    UNIT,
+    "gives an overdue key only the minimum TTL",
+  ),
+  handover(
+    "shared-lease",
+    "a lease with a second key counts as dedicated",
+    { in: "isDedicatedToOnlyKey", find: "lease.keyCount !== 1", replace: "lease.keyCount === 0" },
+    UNIT,
+    "does not shorten a lease that has got a second key",
+  ),
+  handover(
+    "unknown-outcome",
+    "a renewal passes a checkpoint that may still be committed",
+    { in: "LeaseExpirer.#proposeHandoverEntry", find: "!isRejected(error)", replace: "false" },
+    UNIT,
+    "but not one with an unknown outcome",
+  ),
+  handover(
+    "swap",
+    "a leader that removes itself prepares no handover",
+    { in: "Executor.#decide", find: "({ isLeader }) => isLeader", replace: "() => false" },
+    SIMULATED,
+    "after the only voter was swapped",
+  ),
+  handover(
+    "slow-leader",
+    "a slow leader waits for its checkpoints",
+    { in: "RaftHost.prepareHandover", find: "detector.isSlow(this.id)", replace: "false" },
+    SIMULATED,
+    "does not delay a leader whose disk is slow",
+  ),
   recovered(
     "forgets-old-leases",
     "a lease from before a recovery can be renewed again after a restart",

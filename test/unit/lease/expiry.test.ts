@@ -6,13 +6,13 @@ import { CHECKPOINT_INTERVAL_MS, type Checkpoints, Expiry } from "../../../src/l
 import type { Lease } from "../../../src/lease/lease.ts";
 import type { Lessor } from "../../../src/lease/lessor.ts";
 import { testSeed } from "../../support/seed.ts";
-import { emptyLessor } from "./records.ts";
+import { emptyLessor, NONE_DEDICATED } from "./records.ts";
 
 const seed = testSeed();
 
 /** The timers of a new leader, none of which has started. */
 function elect(lessor: Lessor, now: number): Expiry {
-  const expiry = new Expiry(lessor, now);
+  const expiry = new Expiry(lessor, now, NONE_DEDICATED);
   lessor.observer = { granted() {}, revoked: (lease) => expiry.revoked(lease) };
   return expiry;
 }

@@ -8,7 +8,7 @@ import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { Expiry } from "../../../src/lease/expiry.ts";
 import { type Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
 import { retainedBy } from "../../support/memory.ts";
-import { emptyLessor, NO_RECORDS, SEED } from "./records.ts";
+import { emptyLessor, NO_RECORDS, NONE_DEDICATED, SEED } from "./records.ts";
 
 const KEYS = 50_000;
 /** The keys with a `ttl` that fill the recommended pod. */
@@ -19,7 +19,7 @@ const idOf = (number: number): LeaseId => leaseId((1n << 62n) + BigInt(number));
 /** The lessor of a leader, which has the timers of each lease. */
 function leader(): Lessor {
   const lessor = emptyLessor();
-  const expiry = new Expiry(lessor, 0);
+  const expiry = new Expiry(lessor, 0, NONE_DEDICATED);
   lessor.observer = { granted: (lease) => expiry.granted(lease, 0.5), revoked: (lease) => expiry.revoked(lease) };
   return lessor;
 }

@@ -1,25 +1,29 @@
 /**
  * A lease never expires early (docs/reference/guarantees.md), for any sequence of leaders. Each member has its own
  * lessor and clock. A deposed leader may not know that it is deposed. Uncommitted entries are lost with their leader,
- * or inherited by the next.
+ * or inherited by the next. A leader may prepare a handover at any time, and every third one is of version 0.1.0.
  */
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
-import { type Checkpoints, Expiry } from "../../../src/lease/expiry.ts";
+import { type Checkpoints, Expiry, type ExpiryOptions } from "../../../src/lease/expiry.ts";
+import { handoverBatches } from "../../../src/lease/handover.ts";
 import type { Lease } from "../../../src/lease/lease.ts";
 import { testSeed } from "../../support/seed.ts";
 import { emptyLessor } from "./records.ts";
 
 const seed = testSeed();
 const MEMBERS = 3;
-const CHECKPOINT_MS = 1_500;
+const OPTIONS: ExpiryOptions = { checkpointIntervalMs: 1_500, minimumTtl: 1, isDedicated: ({ id }) => id % 2n === 0n };
+/** Version 0.1.0 treats no lease as dedicated. */
+const OLDER_OPTIONS: ExpiryOptions = { ...OPTIONS, isDedicated: () => false };
 
 type Entry = { readonly term: number; committedAt: number } & (
   | { readonly kind: "noop" }
   | { readonly kind: "grant"; readonly id: LeaseId; readonly ttl: number }
   | { readonly kind: "revoke"; readonly id: LeaseId }
   | ({ readonly kind: "checkpoint" } & Checkpoints)
+  | { readonly kind: "handover"; readonly entry: Checkpoints }
   | { readonly kind: "clear"; readonly id: LeaseId }
 );
 
@@ -58,7 +62,15 @@ class Member {
 }
 
 class Cluster {
-  readonly seen = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0, clockOnly: 0 };
+  readonly seen = {
+    revokes: 0,
+    acknowledged: 0,
+    cleared: 0,
+    inherited: 0,
+    checkpoints: 0,
+    clockOnly: 0,
+    handedOver: 0,
+  };
   readonly #random: RandomSource;
   readonly #members: Member[];
   readonly #log: Entry[] = [];
@@ -93,6 +105,7 @@ class Cluster {
     else if (chance < 0.65) this.#commit();
     else if (chance < 0.8) this.#apply(member);
     else if (chance < 0.82) member.expiry?.adopt(2);
+    else if (chance < 0.84) this.#prepareHandover(member);
     else if (chance < 0.97) this.#acknowledge();
     else if (chance < 0.985) this.#elect();
     else if (anyone !== this.#leader && anyone.leadsIn !== undefined) anyone.stepDown();
@@ -145,6 +158,15 @@ class Cluster {
     if (due !== undefined) this.#propose(member, { kind: "checkpoint", ...due });
   }
 
+  #prepareHandover(member: Member): void {
+    const { expiry, lessor, leadsIn } = member;
+    if (expiry === undefined) return;
+    for (const batch of handoverBatches(lessor, optionsOf(leadsIn!).isDedicated, 2)) {
+      if (batch === "pause") continue;
+      this.#propose(member, { kind: "handover", entry: expiry.handoverEntry(batch, this.#clock(member)) });
+    }
+  }
+
   #commit(): void {
     const count = randomInt(this.#random, 0, this.#leader.unsettled.length);
     for (const entry of this.#leader.unsettled.splice(0, count)) this.#settle(entry);
@@ -174,7 +196,8 @@ class Cluster {
     const { lessor, expiry } = member;
     switch (entry.kind) {
       case "noop":
-        if (entry.term === member.leadsIn) member.expiry = new Expiry(lessor, this.#clock(member), CHECKPOINT_MS);
+        if (entry.term === member.leadsIn)
+          member.expiry = new Expiry(lessor, this.#clock(member), optionsOf(entry.term));
         break;
       case "grant":
         lessor.grant(entry.id, entry.ttl);
@@ -189,6 +212,12 @@ class Cluster {
         for (const checkpoint of entry.checkpoints) lessor.checkpoint(checkpoint, checkpoint.remainingTtl);
         this.seen.checkpoints += entry.checkpoints.length;
         expiry?.checkpointsSettled("applied");
+        break;
+      case "handover":
+        lessor.advanceClock(entry.entry.clock);
+        for (const checkpoint of entry.entry.checkpoints) lessor.checkpoint(checkpoint, checkpoint.remainingTtl);
+        this.seen.handedOver += entry.entry.checkpoints.length;
+        expiry?.handoverEntrySettled(entry.entry);
         break;
       case "clear":
         if (lessor.lookup(entry.id) !== undefined) lessor.checkpoint(lessor.lookup(entry.id)!, 0);
@@ -230,11 +259,21 @@ class Cluster {
   }
 }
 
+const optionsOf = (term: number): ExpiryOptions => (term % 3 === 0 ? OLDER_OPTIONS : OPTIONS);
+
 type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never;
 
 describe("a lease never expires early", () => {
   test(`across leader changes, lost entries and delayed messages (seed ${seed})`, () => {
-    const total = { revokes: 0, acknowledged: 0, cleared: 0, inherited: 0, checkpoints: 0, clockOnly: 0 };
+    const total = {
+      revokes: 0,
+      acknowledged: 0,
+      cleared: 0,
+      inherited: 0,
+      checkpoints: 0,
+      clockOnly: 0,
+      handedOver: 0,
+    };
     for (let run = 0; run < 150; run++) {
       const cluster = new Cluster(prng(seed + run));
       for (let step = 0; step < 1_500; step++) cluster.step();

@@ -2,7 +2,8 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { leaseId, memberId, term } from "../../../src/base/ids.ts";
+import { type LeaseId, leaseId, memberId, term } from "../../../src/base/ids.ts";
+import { SLOTS_PER_SLICE } from "../../../src/lease/handover.ts";
 import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
 import type { SoftState } from "../../../src/raft/ready.ts";
@@ -53,6 +54,7 @@ class Rig {
         defer: (callback) => clock.defer(callback),
       },
       heartbeatIntervalMs: 100,
+      electionTimeoutMs: ELECTION_MS,
       raftHost: {
         get soft() {
           return rig.soft;
@@ -270,6 +272,133 @@ test("retries a rejected entry with checkpoints in the next round", async () => 
   rig.proposed.shift()!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
   await rig.run(1_000);
   expect(rig.proposed).toMatchObject([{ command: { checkpoints: [{ id: leaseId(100n) }] } }]);
+});
+
+describe("a handover", () => {
+  /** A leader with keys that have a `ttl`. Returns the lease of the first. */
+  function withKeys(count: number, ttl: number = 60): { readonly rig: Rig; readonly id: LeaseId } {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    for (let i = 0; i < count; i++) rig.member.apply(put(`key/${i}`, "", { ttl }));
+    return { rig, id: rig.member.machine.lessor.at(1)!.id };
+  }
+
+  /** Applies all entries of the preparation. Returns the number of checkpoints in each. */
+  async function prepare(rig: Rig, isOver: () => boolean = () => false): Promise<number[]> {
+    const sizes: number[] = [];
+    let isDone = false;
+    void rig.expirer.beforeHandover(isOver).then(() => (isDone = true));
+    while (!isDone) {
+      for (const proposed of rig.proposed.splice(0)) {
+        if (proposed.command.kind === "leaseCheckpoint") sizes.push(proposed.command.checkpoints.length);
+        rig.apply(proposed);
+      }
+      await rig.run(1);
+    }
+    return sizes;
+  }
+
+  /** What a new leader gives the lease, in seconds. */
+  function inherited(rig: Rig, id: LeaseId): number {
+    const { machine } = rig.member;
+    rig.expirer.onSnapshotInstalled(machine);
+    rig.expirer.onRoleChange();
+    return rig.expirer.primary!.expiry.timeToLive(machine.lessor.lookup(id), rig.world.clock.now() + rig.stalledMs).ttl;
+  }
+
+  test("passes on the time that a key has left, rounded up, and checkpoints the key only once", async () => {
+    const { rig } = withKeys(1, 600);
+    await rig.run(500);
+    rig.member.apply(put("later", "", { ttl: 60 }));
+    const { id } = rig.member.machine.lessor.at(2)!;
+    await rig.run(20_200);
+    expect(await prepare(rig)).toEqual([1, 1]);
+    // It has 39.8 s left. Its deadline is rounded up, and the lease clock down.
+    expect(inherited(rig, id)).toBe(41);
+    await rig.run(30_100);
+    expect(await prepare(rig)).toEqual([0, 0]);
+    expect(inherited(rig, id)).toBe(11);
+  });
+
+  test("gives an overdue key only the minimum TTL", async () => {
+    const { rig, id } = withKeys(1);
+    rig.stalledMs = 70_000;
+    await prepare(rig);
+    expect(inherited(rig, id)).toBe(2);
+  });
+
+  test("proposes nothing for an ordinary lease, or for a dedicated one with a second key", async () => {
+    const { rig, id } = withKeys(1);
+    rig.member.apply(put("second", "", { lease: id }));
+    rig.grant(1, 60);
+    rig.member.apply(put("locks/64", "", { lease: leaseId(100n) }));
+    await rig.run(20_000);
+    expect(await prepare(rig)).toEqual([]);
+  });
+
+  test("does not shorten a lease that has got a second key since its checkpoint", async () => {
+    const { rig, id } = withKeys(1);
+    await rig.run(20_000);
+    await prepare(rig);
+    rig.member.apply(put("second", "", { lease: id }));
+    expect(inherited(rig, id)).toBe(60);
+  });
+
+  test("makes a keep-alive remove a checkpoint that is still in flight", async () => {
+    const { rig, id } = withKeys(1);
+    await rig.run(20_000);
+    void rig.expirer.beforeHandover(() => false);
+    const alive = rig.service.serve({ kind: "leaseKeepAlive", id }, 100_000);
+    await rig.run(0);
+    for (const proposed of rig.proposed) rig.apply(proposed);
+    expect(await rig.world.settle(alive)).toMatchObject({ ttl: 60 });
+    expect(inherited(rig, id)).toBe(60);
+  });
+
+  test("lets a keep-alive pass a rejected entry, but not one with an unknown outcome", async () => {
+    const { rig } = withKeys(2);
+    await rig.run(20_000);
+    const prepared = rig.expirer.beforeHandover(() => false);
+    rig.proposed[0]!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
+    rig.proposed[1]!.settled.reject(new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
+    await rig.world.settle(prepared);
+    const leases = [...rig.member.machine.lessor.leases()];
+    const renewals = leases.map((lease) => rig.expirer.primary!.expiry.renew(lease, rig.world.clock.now()));
+    expect(renewals).toEqual(["renewed", "checkpointed"]);
+  });
+
+  test("skips a lease that ends while its batch fills", async () => {
+    const { rig } = withKeys(3);
+    rig.grant(SLOTS_PER_SLICE, 60);
+    await rig.run(20_000);
+    const prepared = prepare(rig);
+    rig.member.apply(put("key/1", "without a ttl"));
+    expect(await prepared).toEqual([1, 1]);
+  });
+
+  test("bounds the entries in flight, also for a second caller, and stops when the time is over", async () => {
+    const { rig } = withKeys(5_000);
+    await rig.run(20_000);
+    let isOver = false;
+    void rig.expirer.beforeHandover(() => isOver);
+    await rig.run(100);
+    isOver = true;
+    expect(await prepare(rig)).toEqual([1, 1_000, 1_000, 1_000]);
+    // The next attempt takes the rest.
+    expect(await prepare(rig)).toEqual([0, 1_000, 999]);
+  });
+
+  test("scans in slices, and advances the lease clock even if the time ends in the first", async () => {
+    const { rig } = withKeys(1);
+    rig.grant(SLOTS_PER_SLICE, 60);
+    rig.member.apply(put("last", "", { ttl: 60 }));
+    await rig.run(20_000);
+    let isOver = false;
+    const prepared = prepare(rig, () => isOver);
+    isOver = true;
+    expect(await prepared).toEqual([1]);
+    expect(rig.member.machine.lessor.clock).toBe(20);
+  });
 });
 
 describe("keep-alive", () => {
