@@ -100,6 +100,8 @@ export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "me
   /** It has had a leader since a start, but has not passed the rollback check. */
   readonly mayHaveServedUnchecked: boolean;
   readonly isUploadingSeal: boolean;
+  /** It has lost its quorum as the leader, and uploads its last writes. */
+  readonly isUploadingLate: boolean;
   isConnectedTo(id: MemberId): boolean;
   hasPersistedRemovalOf(id: MemberId): boolean;
 }

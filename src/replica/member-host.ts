@@ -294,6 +294,7 @@ export class MemberHost {
       isCheckingBackups: check !== undefined && (check.awaitsTarget || check.awaitsLeader),
       mayHaveServedUnchecked: check?.mayHaveServed === true,
       isUploadingSeal: server.backups?.isUploadingSeal === true,
+      isUploadingLate: server.backups?.isUploadingLate === true,
       isConnectedTo: (other) => raftHost.connectedSince(other) !== undefined,
       hasPersistedRemovalOf: (other) => raftHost.rejects(other),
     };

@@ -115,7 +115,7 @@ function isFree(facts: ReplicaFacts, search: Search): boolean {
   // Only the target can tell whether it has the sealed data.
   if (state.kind === "sealed" && facts.target?.hasEnded === false) return false;
   if (member === undefined) return state.kind !== "opening" && state.kind !== "starting";
-  if (member.isUploadingSeal) return false;
+  if (member.isUploadingSeal || member.isUploadingLate) return false;
   if (facts.isSuperseded || facts.isRolledBack) return true;
   // A release after `handover()` was decided without knowing that this replica leaves.
   if (plan?.released.includes(id) && (exit?.leave !== true || plan.leaving.includes(id))) return true;

@@ -252,9 +252,14 @@ async function waitOutObjections(replica: RecoveringReplica, contents: Contents 
 /** Refuses if the target shows a live cluster, which this replica does not reach. An idle one uploads nothing, so this asks. */
 async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
   if (!mayHaveLeader(contents)) return;
-  if (!hasAskedLeader && (await replica.isLeaderAlive(newestGeneration(contents)))) {
-    throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
-  }
+  const askLeader = async (): Promise<void> => {
+    if (await replica.isLeaderAlive(newestGeneration(contents))) {
+      throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
+    }
+  };
+  if (!hasAskedLeader) await askLeader();
+  // The upload may be the last one of a leader that has lost its quorum. A live leader answers now, or uploads again.
+  if (stillUploads(replica.founder.uploads, replica.clock.now())) await askLeader();
   if (stillUploads(replica.founder.uploads, replica.clock.now())) throw refusal("it still uploads backups");
 }
 

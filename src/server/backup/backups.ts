@@ -7,7 +7,7 @@
  *   has expired.
  *
  * This file decides when the tasks run, and seals. `Shipping` uploads, `Verification` knows what is good, and `Retention`
- * deletes. Each of them changes only its own fields.
+ * deletes. `LastLeader` says what is left to do without a quorum. Each of them changes only its own fields.
  */
 import { type Catalog, type Contents, uploadsOf } from "../../backup/catalog.ts";
 import { CHAIN_OBJECTS_MAX, gaplessSince, isTooLong, restorable, without } from "../../backup/chain.ts";
@@ -26,6 +26,7 @@ import type { Origin } from "../../raft-host/data-dir/new-generation.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { Applied } from "../../state-machine/state-machine.ts";
 import type { BackupContext } from "./context.ts";
+import { LastLeader } from "./last-leader.ts";
 import { Retention } from "./retention.ts";
 import { RetriedTask } from "./retried-task.ts";
 import { Shipping } from "./shipping.ts";
@@ -58,6 +59,7 @@ export class Backups implements RaftHostObserver {
   readonly #checkMs: number;
   readonly #verification: Verification;
   readonly #retention: Retention;
+  readonly #lastLeader: LastLeader;
   readonly #shipping: Shipping;
   readonly #shipTask: RetriedTask;
   readonly #checkTask: RetriedTask;
@@ -81,7 +83,7 @@ export class Backups implements RaftHostObserver {
     const task = (dueAt: () => number, run: () => Promise<void>, backoffMaxMs: number): RetriedTask =>
       new RetriedTask({
         clock,
-        dueAt: () => (this.#isResponsible ? dueAt() : Infinity),
+        dueAt,
         run,
         backoffMs: (failures) =>
           this.#seal !== "none" ? STOP_BACKOFF_MS : Math.min(backoffMaxMs, BACKOFF_MIN_MS * 2 ** (failures - 1)),
@@ -93,8 +95,8 @@ export class Backups implements RaftHostObserver {
       intervalMs,
     );
     this.#checkTask = task(
-      () => (this.#shipping.isWhole && this.#seal !== "owned" ? this.#checkAt : 0),
-      () => this.#check(),
+      () => this.#checkDueAt,
+      () => (this.#isResponsible ? this.#check() : this.#findLatePosition()),
       this.#checkMs,
     );
     const context: BackupContext = {
@@ -106,7 +108,8 @@ export class Backups implements RaftHostObserver {
     };
     this.#verification = new Verification(context);
     this.#retention = new Retention(context, this.#verification);
-    this.#shipping = new Shipping(context, this.#verification, this.#retention, origin);
+    this.#lastLeader = new LastLeader(context);
+    this.#shipping = new Shipping(context, this.#verification, this.#retention, this.#lastLeader, origin);
   }
 
   onApplied({ isLast, envelope }: Applied, entry: Entry): void {
@@ -114,9 +117,11 @@ export class Backups implements RaftHostObserver {
     if (envelope?.command.kind === "clusterFound") this.#shipping.dropTail();
     else this.#shipping.record(entry);
     this.#shipTask.update();
+    if (this.#lastLeader.isLate) this.#checkTask.update();
   }
 
   onSnapshotInstalled(): void {
+    this.#lastLeader.giveUp();
     this.#shipping.dropTail();
   }
 
@@ -132,13 +137,15 @@ export class Backups implements RaftHostObserver {
   }
 
   onTermApplied(): void {
+    this.#lastLeader.onTermApplied();
     // Another leader may have uploaded more.
     if (this.#seal === "none") this.#shipping.forgetPosition();
     this.#update();
   }
 
-  onRoleChange({ leader }: SoftState): void {
-    if (leader !== undefined) this.hasLedLast = leader === this.#options.raftHost.id;
+  onRoleChange(soft: SoftState): void {
+    if (soft.leader !== undefined) this.hasLedLast = soft.leader === this.#options.raftHost.id;
+    this.#lastLeader.onRoleChange(soft);
     this.#update();
   }
 
@@ -288,6 +295,11 @@ export class Backups implements RaftHostObserver {
     return this.#seal !== "none" && this.hasTarget && !this.#hasUploadedSeal;
   }
 
+  /** Whether a stop should wait for a late object. It does not wait for a target that has failed. */
+  get isUploadingLate(): boolean {
+    return this.#lastLeader.hasLostQuorum && this.#shipping.hasLateWrites && this.failures === 0;
+  }
+
   get #hasUploadedSeal(): boolean {
     const last = this.#verification.chain.at(-1);
     const reachesSeal = last?.isSealed === true && last.generation === this.#options.raftHost.machine.generation.number;
@@ -314,6 +326,19 @@ export class Backups implements RaftHostObserver {
     const error = messageOf(cause);
     if (error !== this.#logged) this.#options.log.warn({ error }, BACKUP_FAILED);
     this.#logged = error;
+  }
+
+  get #checkDueAt(): number {
+    if (!this.#isResponsible) return this.#shipping.hasLateWrites && !this.#shipping.hasPosition ? 0 : Infinity;
+    return this.#shipping.isWhole && this.#seal !== "owned" ? this.#checkAt : 0;
+  }
+
+  /** For a leader that has lost its quorum before its first check. It uploads no snapshot, so it needs a chain to extend. */
+  async #findLatePosition(): Promise<void> {
+    const contents = await this.#lastLeader.list();
+    if (contents === undefined) return;
+    await this.#shipping.continueChain(contents);
+    if (this.#lastLeader.isLate && !this.#shipping.hasPosition) this.#lastLeader.giveUp();
   }
 
   async #check(): Promise<void> {

@@ -91,7 +91,7 @@ export class Retention {
   /** An upload may take minutes. So this first makes sure that no other leader or generation has taken over. */
   async delete(objects: readonly Backup[]): Promise<void> {
     const { guard, isResponsible } = this.#context;
-    for (let at = 0; at < objects.length; at += DELETE_BATCH) {
+    for (let at = 0; at < objects.length && isResponsible(); at += DELETE_BATCH) {
       await guard.requireOwn(false);
       if (!isResponsible()) return;
       await Promise.all(objects.slice(at, at + DELETE_BATCH).map((each) => guard.catalog.delete(each)));

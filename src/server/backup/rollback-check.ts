@@ -258,6 +258,12 @@ export class RollbackCheck implements RaftHostObserver {
     if (this.hasPassed) this.#forgetEarlierTerms();
   }
 
+  /** Whether the names show only entries that this member has applied. False proves nothing, because it may have a successor. */
+  hasAppliedAllOf(contents: Contents): boolean {
+    const uploads = this.#uploadsIn(contents);
+    return this.rolledBackTo === 0 && !this.#isAhead(uploads[0]) && this.#conflictIn(uploads) === undefined;
+  }
+
   /** A follower may remember more of the log. The leader's first upload would end its check. */
   async #waitForFollowers(): Promise<void> {
     const { clock, raftHost } = this.#options;

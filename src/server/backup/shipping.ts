@@ -16,6 +16,7 @@ import { snapshotHeadOf } from "../../raft-host/snapshot/head.ts";
 import { decodeGeneration, FIRST_GENERATION, GENERATION_KEY, type Generation } from "../../state-machine/records.ts";
 import { snapshotFile } from "../../storage/snapshot-file.ts";
 import { type BackupContext, pacedUpload } from "./context.ts";
+import type { LastLeader } from "./last-leader.ts";
 import type { Retention } from "./retention.ts";
 import { targetNotUsed } from "./target-guard.ts";
 import type { Verification } from "./verification.ts";
@@ -28,6 +29,7 @@ export class Shipping {
   readonly #context: BackupContext;
   readonly #verification: Verification;
   readonly #retention: Retention;
+  readonly #lastLeader: LastLeader;
   #tail: LogTail;
   /** The state that the tail has begun with. */
   #tailStart: { readonly index: number; readonly stateHash: string } | undefined;
@@ -42,10 +44,17 @@ export class Shipping {
   /** Set while a snapshot that has begun before the seal is uploaded, or read back. */
   #hasEarlySnapshot = false;
 
-  constructor(context: BackupContext, verification: Verification, retention: Retention, origin: Origin | undefined) {
+  constructor(
+    context: BackupContext,
+    verification: Verification,
+    retention: Retention,
+    lastLeader: LastLeader,
+    origin: Origin | undefined,
+  ) {
     this.#context = context;
     this.#verification = verification;
     this.#retention = retention;
+    this.#lastLeader = lastLeader;
     this.#tail = this.#emptyTail();
     // The first entry was applied while the directory was opened. A recovery does not continue the old chain.
     if (origin !== undefined && origin.command.recovery === undefined) {
@@ -79,10 +88,16 @@ export class Shipping {
     return this.#shipped !== undefined;
   }
 
+  /** Whether this member no longer leads, and must still upload writes. */
+  get hasLateWrites(): boolean {
+    return this.#lastLeader.isLate && this.#context.raftHost.machine.changedAt > this.#shippedIndex;
+  }
+
   /** When `shipLog` is due, by `clock.now()`. */
   get dueAt(): number {
     if (this.#shipped === undefined) return Infinity;
-    const { raftHost, ownsSeal } = this.#context;
+    const { raftHost, isResponsible, ownsSeal } = this.#context;
+    if (!isResponsible()) return this.#lateDueAt;
     const after = this.#shippedIndex;
     // Even an empty log object tells the next leader that the snapshot was read back.
     if (after > 0 && this.isWhole && this.#attested !== nameOf(this.#verification.chain[0]!)) return 0;
@@ -91,6 +106,14 @@ export class Shipping {
     if (ownsSeal()) return after > 0 && this.#shipped.isSealed ? Infinity : 0;
     if (bytes >= OBJECT_BYTES || this.#wanted.atOnce > after) return 0;
     return Math.max(raftHost.machine.changedAt, this.#wanted.inTime) > after ? this.#shipAt : Infinity;
+  }
+
+  get #lateDueAt(): number {
+    const after = this.#shippedIndex;
+    // The tail gets an entry only after its last command is applied.
+    if (!this.hasLateWrites || (this.#tail.bytesAfter(after) === 0 && this.#tail.reaches(after))) return Infinity;
+    // Without a quorum, no more writes come, and the process may soon be replaced. After a handover, the successor uploads.
+    return this.#lastLeader.hasLostQuorum ? 0 : this.#shipAt;
   }
 
   /** Whether a snapshot from before the seal is in flight, and the log can follow it. */
@@ -124,7 +147,7 @@ export class Shipping {
     const command = kind === "confChange" ? decodeConfChange(data).context : data;
     const entry = { index, term, revision, time, stateHash, data: command, isSealed: generation.isSealed };
     // The last uploaded entry stays too, because the next object names its state hash.
-    this.#tail.push(entry, isResponsible() ? this.#shippedIndex - 1 : Infinity);
+    this.#tail.push(entry, isResponsible() || this.#lastLeader.isLate ? this.#shippedIndex - 1 : Infinity);
   }
 
   /** The state no longer follows from the recorded entries. */
@@ -159,10 +182,11 @@ export class Shipping {
 
   /** Uploads the new entries as a log object. `shipSnapshot` may run at the same time. */
   async shipLog(): Promise<void> {
-    const { clock, checksum, guard, raftHost, intervalMs } = this.#context;
+    const { clock, checksum, guard, raftHost, intervalMs, isResponsible } = this.#context;
     const startedAt = clock.now();
-    const { marker } = await guard.requireOwn(false);
-    requireSealedHere(raftHost.machine.generation, marker);
+    const contents = await (isResponsible() ? guard.requireOwn(false) : this.#lastLeader.list());
+    if (contents === undefined) return;
+    requireSealedHere(raftHost.machine.generation, contents.marker);
     const [from, tail] = [this.#shipped, this.#tail];
     if (from === undefined || !tail.continues(from)) {
       this.#shipped = undefined;
@@ -173,8 +197,11 @@ export class Shipping {
     if (!tail.reaches(after)) fail("backup", `a log object would lack the entries after ${after}`);
     const entries = tail.entriesAfter(after, OBJECT_BYTES);
     const { term, index, revision, isSealed } = entries.at(-1) ?? from;
+    // A late object is only known to be current as of its last entry. A retry then has the same name, and leaves no litter.
+    const appliedAt = entries.at(-1)?.time ?? 0;
+    const currentAt = isResponsible() || appliedAt === 0 ? Math.ceil(clock.wallNow()) : appliedAt;
     // No entry is later than its object, even if the clock was set back. So a reader knows which objects to open.
-    const uploadTime = entries.reduce((latest, entry) => Math.max(latest, entry.time), Math.ceil(clock.wallNow()));
+    const uploadTime = entries.reduce((latest, entry) => Math.max(latest, entry.time), currentAt);
     const time = entries.length === 0 ? from.time : uploadTime;
     const position = { generation: tail.generation, isSealed, term, index, revision, time };
     const attestation = this.isWhole ? this.#verification.attestation : { verifiedFrom: "", snapshotVersion: "" };
@@ -254,9 +281,9 @@ export class Shipping {
 
   /** The objects that the next log object replaces. */
   #mergeable(): readonly Backup[] {
-    const { raftHost, ownsSeal } = this.#context;
+    const { raftHost, isResponsible, ownsSeal } = this.#context;
     const { chain } = this.#verification;
-    if (ownsSeal() || chain.at(-1) !== this.#shipped) return [];
+    if (!isResponsible() || ownsSeal() || chain.at(-1) !== this.#shipped) return [];
     // As a follower, this member may have applied the entries much later. Its times must not replace their leader's.
     const isAtHand = ({ generation, term, log }: Backup): boolean =>
       generation === this.#tail.generation && term === raftHost.soft.term && this.#tail.reaches(log!.after);

@@ -105,6 +105,16 @@ export class TargetGuard implements RaftHostObserver {
     return { ...contents, marker: contents.marker! };
   }
 
+  /**
+   * For a member that no longer leads: lists the target, and neither claims it nor needs a quorum. Undefined if the target
+   * is not this generation's, or shows another leader.
+   */
+  async readIfUncontested(): Promise<(Contents & { readonly marker: Marker }) | undefined> {
+    const contents = this.#accept(await this.catalog.contents());
+    if (this.ownership?.kind !== "own" || contents.unknownFormat !== undefined) return undefined;
+    return this.rollbackCheck.hasAppliedAllOf(contents) ? { ...contents, marker: contents.marker! } : undefined;
+  }
+
   /** Somebody may have deleted both the target and the data. A marker alone would make each later start wait for a recovery. */
   async #requireData(): Promise<void> {
     const { disk, raftHost } = this.#options;

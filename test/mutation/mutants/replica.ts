@@ -405,14 +405,14 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   pilot(
     "recovers-beside-uploads",
     "recover does not watch the target for uploads",
-    { in: "requireSilence", find: "stillUploads(replica.founder.uploads, replica.clock.now())", replace: "false" },
+    { in: "requireSilence", find: 'throw refusal("it still uploads backups");', replace: "return;" },
     "even if its leader misses the request",
     "requests",
   ),
   pilot(
     "recovers-without-asking",
     "a call at a replica does not ask for a leader",
-    { in: "requireSilence", find: "!hasAskedLeader &&", replace: "false &&" },
+    { in: "requireSilence", find: "!hasAskedLeader", replace: "false" },
     "although it is idle",
     "requests",
   ),

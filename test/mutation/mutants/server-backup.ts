@@ -1,6 +1,51 @@
+import type { Edit } from "../../support/mutate.ts";
 import { backup, generation, type Mutant, pilot, pinned, restart, rollback } from "../mutant.ts";
 
+/** Breaks a rule for the uploads of a leader that has lost its quorum. */
+const late = (id: string, what: string, edit: Edit, name: string): Mutant =>
+  pilot(`late-${id}`, what, edit, name, "late-uploads");
+
 export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
+  late(
+    "never",
+    "a leader that loses its quorum never uploads its last writes",
+    { in: "LastLeader.isLate", find: "this.#isLast &&", replace: "false &&" },
+    "uploads its last writes at once",
+  ),
+  late(
+    "merges",
+    "a leader without a quorum merges objects",
+    { in: "Shipping.#mergeable", find: "!isResponsible() ||", replace: "" },
+    "neither merges nor deletes",
+  ),
+  late(
+    "ignores-successor",
+    "an old leader uploads although the target shows its successor",
+    { in: "TargetGuard.readIfUncontested", find: "this.rollbackCheck.hasAppliedAllOf(contents)", replace: "true" },
+    "target shows.*a successor",
+  ),
+  late(
+    "ignores-generation",
+    "an old leader uploads although the target shows a later generation",
+    { in: "TargetGuard.readIfUncontested", find: 'this.ownership?.kind !== "own" ||', replace: "" },
+    "target shows.*a later generation",
+  ),
+  late(
+    "refuses-recovery",
+    "a late object makes `recover` refuse",
+    {
+      in: "requireSilence",
+      find: "replica.clock.now())) await askLeader();",
+      replace: "replica.clock.now())) void 0;",
+    },
+    "that has waited for",
+  ),
+  late(
+    "exits-first",
+    "a stop does not wait for the last writes of a leader without a quorum",
+    { in: "isFree", find: "|| member.isUploadingLate", replace: "" },
+    "a stop waits for the late object",
+  ),
   {
     id: "seal-waits-for-hung-upload",
     what: "a log upload that hangs outlasts the snapshot that a seal has let finish, and the stop",

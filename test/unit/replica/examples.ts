@@ -83,6 +83,7 @@ export function member(changes: Partial<RunningMember> = {}): RunningMember {
     hasPassedRollbackCheck: true,
     isCheckingBackups: false,
     isUploadingSeal: false,
+    isUploadingLate: false,
     mayHaveServedUnchecked: false,
     isConnectedTo: () => false,
     hasPersistedRemovalOf: () => false,
