@@ -205,10 +205,11 @@ export class Endpoints implements Route {
     return (await Promise.all(this.#ring.map((target) => this.#redial(target, MAX_SAME_MEMBER_DIALS)))).includes(true);
   }
 
-  close(): void {
+  /** With `lost`, the calls in flight fail with that `CONNECTION_LOST`, also on retired channels. */
+  close(lost?: StoreError): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.#closing.abort();
+    this.#closing.abort(lost);
     this.current = undefined;
     this.leader = undefined;
     for (const target of [...this.#ring, ...this.#named.values()]) {

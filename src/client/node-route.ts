@@ -39,6 +39,8 @@ export interface RouteHost {
   readonly hasStopped: boolean;
   /** The node has stopped with a fatal error, and may have no member. */
   readonly hasFailed: boolean;
+  /** The cluster has started again without the voters in `peerUrls`, which may not know that yet. */
+  readonly isSuperseded: boolean;
   readonly dial: PeerDial;
   /** The peer URLs of the voters. */
   readonly peerUrls: readonly string[];
@@ -47,6 +49,9 @@ export interface RouteHost {
 const DIAL_TIMEOUT_MS = 2_000;
 /** How often the client of a voter without a leader tries another voter. */
 const SEARCH_MS = 250;
+const SUPERSEDED = "quorate: the cluster has started again without this replica";
+/** An operator needs these requests in a superseded generation too. Its data may be the last copy. */
+const INSPECTIONS: ReadonlySet<Request["kind"]> = new Set(["status", "stats", "hashKv", "snapshot"] as const);
 
 export class NodeRoute implements Route {
   readonly isInProcess = true;
@@ -76,19 +81,29 @@ export class NodeRoute implements Route {
     const { routing } = this.#host;
     if (routing === "local") return this.#localChannel();
     if (routing === "local if no other") return this.#remoteWithLeader() ?? this.#localChannel();
-    return this.#remote?.current;
+    return this.#mayUseVoters(undefined) ? this.#remote?.current : undefined;
   }
 
   channelFor(request: Request): Channel | undefined {
     const { routing } = this.#host;
     if (routing === "local" || routing === "local if no other") return this.current;
     if (routing === "local reads" && ruleOf(request, "allowedOnLearner")) return this.#localChannel();
-    return this.#remote?.channelFor(request);
+    return this.#mayUseVoters(request) ? this.#remote?.channelFor(request) : undefined;
   }
 
-  connect(): Promise<Channel> {
+  /** Without a request, the answer holds for watches and all other calls. */
+  #mayUseVoters(request: Request | undefined): boolean {
+    return !this.#host.isSuperseded || (request !== undefined && INSPECTIONS.has(request.kind));
+  }
+
+  connect(request?: Request): Promise<Channel> {
     const { current } = this;
     if (current !== undefined) return Promise.resolve(current);
+    // Callers retry after this error, and so go on once the replica has joined the next generation.
+    if (!this.#mayUseVoters(request)) {
+      const message = `${SUPERSEDED}, which has not joined it yet (node.status.reason says why)`;
+      return Promise.reject(new StoreError("UNAVAILABLE", { message }));
+    }
     if (this.#connecting === undefined) {
       // `update` resolves this earlier if the member in this process becomes a voter.
       const connecting = deferred<Channel>();
@@ -104,7 +119,7 @@ export class NodeRoute implements Route {
 
   /** `status` and `hashKv` query the member in this process, or else any voter, whatever endpoint the caller names. */
   async connectTo(): Promise<Channel> {
-    return this.#host.routing === "remote" ? this.connect() : this.#localChannel();
+    return this.#host.routing === "remote" ? this.connect({ kind: "status" }) : this.#localChannel();
   }
 
   failed(channel: Channel): void {
@@ -131,6 +146,13 @@ export class NodeRoute implements Route {
       this.#connecting = undefined;
     }
     this.#scheduleSearch();
+  }
+
+  /** Closes the connections to the voters, because their generation is over. No call waits for a response from there. */
+  leaveVoters(): void {
+    const remote = this.#remote;
+    this.#remote = undefined;
+    remote?.close(new StoreError("CONNECTION_LOST", { message: SUPERSEDED }));
   }
 
   close(): void {
@@ -183,7 +205,11 @@ export class NodeRoute implements Route {
       followsClientUrls: false,
       dial: (url, timeoutMs, signal) => dial(url, { timeoutMs, signal, user: this.#user }),
     });
-    return this.#remote.connect();
+    const remote = this.#remote;
+    return remote.connect().catch((error: unknown) => {
+      // Only the endpoints are closed, not the client.
+      throw remote === this.#remote ? error : new StoreError("UNAVAILABLE", { message: SUPERSEDED });
+    });
   }
 
   /** The search runs only while calls may be waiting for a voter that cannot serve them. */

@@ -265,7 +265,7 @@ export class RetryLoop {
     let cause = last;
     for (let rounds = 1; ; rounds++) {
       try {
-        const connecting = endpoint === undefined ? this.connectOnce() : this.#options.route.connectTo(endpoint);
+        const connecting = endpoint === undefined ? this.connectOnce(request) : this.#options.route.connectTo(endpoint);
         return await this.#waitWithDeadline(request, connecting, deadline, signal, cause);
       } catch (error) {
         if (this.#isClosed || !mayReconnect(error)) throw error;
@@ -281,8 +281,8 @@ export class RetryLoop {
   }
 
   /** If another cluster has replaced this one, its locks are free. So the sessions must not wait for their next renewal. */
-  connectOnce(): Promise<Channel> {
-    const connecting = this.#options.route.connect();
+  connectOnce(request?: Request): Promise<Channel> {
+    const connecting = this.#options.route.connect(request);
     connecting.catch((error: unknown) => {
       if (StoreError.is(error, "CLUSTER_MISMATCH")) this.#options.onOtherCluster(error);
     });

@@ -13,8 +13,8 @@ export interface Route {
   readonly current: Channel | undefined;
   /** Like `current`, for this request. If the request needs the leader, this may switch to it, or start to dial it. */
   channelFor(request: Request): Channel | undefined;
-  /** Connects to any member. Rejects if no endpoint responds. */
-  connect(): Promise<Channel>;
+  /** Connects to any member: for this request, or for any call. Rejects if no endpoint responds. */
+  connect(request?: Request): Promise<Channel>;
   /** Connects to the member at `endpoint`, for requests that no other member can serve. */
   connectTo(endpoint: string): Promise<Channel>;
   /**

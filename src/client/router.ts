@@ -72,6 +72,8 @@ export interface Voters {
   readonly clusterId?: ClusterId | undefined;
   /** The revision at which the cluster's last recovery began. Absent or 0 if there was none. */
   readonly recoveryRevision?: number | undefined;
+  /** The cluster has started again without these voters. They may not know that, and would then acknowledge writes. */
+  readonly isSuperseded?: boolean | undefined;
   readonly peerUrls: readonly string[];
 }
 
@@ -106,6 +108,7 @@ export class Router {
       member: undefined,
       hasStopped: false,
       hasFailed: false,
+      isSuperseded: false,
       peerUrls: [],
       dial: (url, dialing) => this.#dial(url, dialing),
     };
@@ -166,9 +169,14 @@ export class Router {
 
   /**
    * Call this with each new list of the voters' peer URLs. Clients leave a voter that is no longer listed. An empty
-   * list changes nothing, because the old addresses are better than none.
+   * list changes nothing, because the old addresses are better than none, unless they are superseded.
    */
-  setCluster({ clusterId = NO_CLUSTER, recoveryRevision, peerUrls }: Voters): void {
+  setCluster({ clusterId = NO_CLUSTER, recoveryRevision, isSuperseded = false, peerUrls }: Voters): void {
+    if (isSuperseded !== this.#host.isSuperseded) {
+      this.#host.isSuperseded = isSuperseded;
+      this.#host.peerUrls = [];
+      this.#leaveVoters();
+    }
     if (clusterId !== NO_CLUSTER) this.#clusterId ??= clusterId;
     if (clusterId === this.#clusterId) this.#followRecovery(recoveryRevision);
     if (peerUrls.length === 0 || peerUrls.join() === this.#host.peerUrls.join()) return;
@@ -181,8 +189,13 @@ export class Router {
     if (recoveryRevision > this.#recoveryRevision) {
       this.#recoveryRevision = recoveryRevision;
       for (const { host } of [...this.#clients.keys()]) host.sessions.endAfterRecovery();
+      this.#leaveVoters();
     }
     return recoveryRevision === this.#recoveryRevision;
+  }
+
+  #leaveVoters(): void {
+    for (const route of [...this.#clients.values()]) route.leaveVoters();
   }
 
   /**

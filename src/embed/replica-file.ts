@@ -17,7 +17,8 @@ import type { World } from "../platform/world.ts";
 import type { LocalReplica, ReplicaState } from "../replica/local-replica.ts";
 
 export interface ReplicaRecord
-  extends Pick<ReplicaState, "clusterId" | "leader" | "members" | "reason" | "voterUrls" | "isHandedOver"> {
+  extends Pick<ReplicaState, "clusterId" | "leader" | "members" | "reason" | "voterUrls" | "isHandedOver">,
+    Pick<ReplicaState, "recoveryRevision" | "isSuperseded"> {
   readonly pid: number;
   /** The secret for `voterUrls`, if the replica has no peer port. */
   readonly secret?: string | undefined;
@@ -108,8 +109,9 @@ export class ReplicaFileWriter {
     const update = (): void => {
       const { role, clusterId, leader, members, reason, voterUrls, localUrl, peerUrl = localUrl } = replica.state;
       const own = role === "voter" && replica.server !== undefined && peerUrl !== undefined ? [peerUrl] : [];
-      const [{ isHandedOver }, { secret }] = [replica.state, this];
-      this.#set({ clusterId, leader, members, reason, voterUrls: [...own, ...voterUrls], isHandedOver, secret });
+      const { isHandedOver, recoveryRevision, isSuperseded } = replica.state;
+      const cluster = { clusterId, recoveryRevision, isSuperseded, leader, members, voterUrls: [...own, ...voterUrls] };
+      this.#set({ ...cluster, reason, isHandedOver, secret: this.secret });
     };
     replica.onChange(update);
     update();

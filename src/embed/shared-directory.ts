@@ -170,7 +170,7 @@ class DirectoryWaiter implements Stage {
   }
 
   #follow(holder: NonNullable<Holder>): void {
-    const { clusterId, leader, members, voterUrls } = holder;
+    const { clusterId, recoveryRevision, isSuperseded, leader, members, voterUrls } = holder;
     // A holder that closes or starts is no outage: calls use the other voters, or wait for the next holder.
     let { reason } = holder;
     if (reason === "starting" || isLeaving(holder)) {
@@ -178,7 +178,7 @@ class DirectoryWaiter implements Stage {
     }
     const role = (clusterId ?? this.state.clusterId) === undefined ? "waiting" : "spare";
     this.state = { ...this.state, role, isReady: reason === undefined, reason, leader, voterUrls };
-    if (clusterId !== undefined) this.state = { ...this.state, clusterId, members };
+    if (clusterId !== undefined) this.state = { ...this.state, clusterId, recoveryRevision, isSuperseded, members };
     this.#changes.notify();
   }
 

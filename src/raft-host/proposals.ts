@@ -269,6 +269,14 @@ export class Proposals {
     this.#byIndex.clear();
   }
 
+  /** The member's own proposals stay. */
+  failThoseOfClients({ code, message }: StoreError): void {
+    for (const proposal of this.#all(({ isOwn }) => !isOwn)) {
+      const outcome = proposal.group !== undefined ? "unknown" : "rejected";
+      this.#reject(proposal, new StoreError(code, { outcome, message }));
+    }
+  }
+
   /** The matching proposals, oldest first. */
   #all(matches: (proposal: Proposal) => boolean = () => true): Proposal[] {
     return this.#byRef

@@ -305,6 +305,11 @@ export class RaftHost {
     driver.propose(proposals.add(prepared, deadline, waiter, { change: change?.(data), onlyInTerm, isOwn }));
   }
 
+  /** Their callers get this error, with an outcome that says whether the command may still be applied. */
+  failClientProposals(error: StoreError): void {
+    this.#parts.proposals.failThoseOfClients(error);
+  }
+
   /** Throws `REQUEST_TOO_LARGE` or `TOO_MANY_REQUESTS`. */
   #checkClientLimits(bytes: number): void {
     const { maxRequestBytes, maxPendingProposals } = this.#options;

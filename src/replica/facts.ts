@@ -171,8 +171,9 @@ export interface ReplicaFacts extends Input {
   /**
    * Another generation may serve, so this one must not.
    *
-   * Invariant: while it is set, the member rejects new reads and writes. Only a report or a read of the target sets it,
-   * never a timeout. So an old quorum that gets neither serves on.
+   * Invariant: while it is set, the member serves no reads, writes or watches, and the replica's clients send none to the
+   * other voters. Only a report of a later generation or a read of the target sets it, never a timeout. So an old quorum
+   * that gets neither serves on. No replica passes it on, or one wrong backup URL would stop a healthy cluster.
    */
   readonly isSuperseded: boolean;
   /** The backups have writes that the disks of this generation have lost. */

@@ -517,6 +517,7 @@ export class Lifecycle implements Stage {
     const objection = state.kind === "claiming" ? objectionToFounding(state.founding, facts, search) : undefined;
     if (objection !== undefined) this.#founder.cancel(objection);
     if (plan !== undefined) this.#host.follow(plan);
+    if (facts.isSuperseded) this.member?.endSupersededCalls();
     this.#links.setTargets(search.urls);
     this.#report(facts);
     this.#publish(readiness.state, readiness.usesMember ? this.member : undefined);

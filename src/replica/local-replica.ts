@@ -16,6 +16,8 @@ export interface ReplicaState extends NodeStatus {
   readonly clusterId: ClusterId | undefined;
   /** The revision at which the cluster's last recovery began. Absent or 0 if there was none. */
   readonly recoveryRevision?: number | undefined;
+  /** See `ReplicaFacts.isSuperseded`. */
+  readonly isSuperseded?: boolean | undefined;
   readonly leader: MemberId | undefined;
   readonly members: readonly Member[];
   /** The peer addresses of the voters that clients should use. The leader comes first. */
@@ -135,8 +137,8 @@ export function throughStages(first: Stage): Stage {
 /** Makes the clients of the router follow the role of a replica with the autopilot, until it stops. */
 export function followReplica(router: Router, replica: LocalReplica): void {
   const update = (): void => {
-    const { clusterId, recoveryRevision, voterUrls: peerUrls } = replica.state;
-    router.setCluster({ clusterId, recoveryRevision, peerUrls });
+    const { clusterId, recoveryRevision, isSuperseded, voterUrls: peerUrls } = replica.state;
+    router.setCluster({ clusterId, recoveryRevision, isSuperseded, peerUrls });
     router.setMember(replica.server);
   };
   replica.onChange(update);

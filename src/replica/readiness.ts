@@ -97,6 +97,7 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
       localUrl: running?.localUrl,
       autopilot: plan?.status ?? lastStatus(last?.state.autopilot, facts),
       recoveryRevision: cluster?.recoveryRevision,
+      isSuperseded: facts.isSuperseded,
       isHandedOver: isHandedOver(facts, search),
       isBlocked: isBlocked(facts),
     },

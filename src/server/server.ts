@@ -90,7 +90,8 @@ interface ServerWorld extends RaftHostWorld {
   readonly loaded?: OpenedMember;
 }
 
-const SUPERSEDED = "quorate: the cluster has started again without this member";
+const superseded = (): StoreError =>
+  new StoreError("STOPPED", { message: "quorate: the cluster has started again without this member" });
 
 export class Server implements Service {
   readonly id: MemberId;
@@ -320,10 +321,18 @@ export class Server implements Service {
   }
 
   #fence(): StoreError | undefined {
-    if (this.isSuperseded) return new StoreError("STOPPED", { message: SUPERSEDED });
+    if (this.isSuperseded) return superseded();
     if (this.rolledBackTo > 0) return rolledBackError();
     const reason = this.targetGuard?.waitReason;
     return reason === undefined ? undefined : new StoreError("UNAVAILABLE", { message: `quorate: ${reason}` });
+  }
+
+  /** Ends the calls that began before the member knew that it is superseded. Its old quorum may still complete them. */
+  endSupersededCalls(): void {
+    const error = superseded();
+    this.#locks.end(error);
+    this.#watches.endStreams(error);
+    this.#raftHost.failClientProposals(error);
   }
 
   async #start(): Promise<void> {

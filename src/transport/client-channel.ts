@@ -55,7 +55,7 @@ export interface ChannelOptions {
   readonly log: Logger;
   /** The timeout for the server's hello, in milliseconds. Each step of authentication gets the same timeout again. */
   readonly timeoutMs: number;
-  /** Aborts when the client is closed. Closes the channel, or cancels the attempt to connect. */
+  /** Aborts when the client is closed. Closes the channel, or cancels the attempt to connect. See `#onAborted`. */
   readonly signal?: AbortSignal | undefined;
   /** The maximum request size in bytes. The server has a limit too. Default 2 MiB, like etcd's clients. */
   readonly maxSendBytes?: number | undefined;
@@ -257,7 +257,13 @@ class SocketChannel implements ClientChannel {
     this.#ticker = this.#clock.every(tickMs, () => this.#onTick());
     connection.onFrame = this.#onFrame;
     connection.onClose = (reason) => this.#finish("CONNECTION_LOST", `the connection was lost: ${reason}`);
-    this.#removeAbortListener = onceAborted(options.signal, () => this.close());
+    this.#removeAbortListener = onceAborted(options.signal, () => this.#onAborted(options.signal?.reason));
+  }
+
+  /** After a `CONNECTION_LOST`, the client goes on with other connections, so its calls may be retried. */
+  #onAborted(reason: unknown): void {
+    if (!StoreError.is(reason, "CONNECTION_LOST")) this.close();
+    else this.#finish("CONNECTION_LOST", reason.message.replace(/^quorate: /, ""));
   }
 
   /** Does nothing without credentials. Also succeeds if the cluster has authentication disabled. */

@@ -5,7 +5,7 @@
  */
 import cluster, { type Worker } from "node:cluster";
 import { once } from "node:events";
-import { statSync, writeFileSync } from "node:fs";
+import { cpSync, statSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
@@ -200,4 +200,29 @@ describe("a node whose directory is in use", () => {
     blocker.close();
     await vi.waitFor(() => expect(second.role).toBe("voter"), WAIT);
   });
+});
+
+test.each([false, true])("no process of a superseded replica uses the old voter (thread: %s)", async (thread) => {
+  const root = temporaryDir();
+  const common = { secret: "the cluster secret", listenPeerUrl: "ws://127.0.0.1:0", log: silent };
+  const own = { ...common, name: "voter", dir: join(root, "voter"), backup: { url: `file:${root}/own` } };
+  {
+    await using first = await Node.open({ ...own, listenPeerUrl: undefined });
+    await first.client().put("key", "1");
+  }
+  // Two founders go on from one seal. To a replica with the rival's target, the voter is superseded.
+  cpSync(join(root, "own"), join(root, "rival"), { recursive: true });
+  const backup = { url: `file:${root}/rival` };
+  const [voter, rival] = await Promise.all([open(own), open({ backup })]);
+  await Promise.all([voter.ready(), rival.ready()]);
+  const autopilot = { discovery: [voter.peerUrl!], closeTimeoutMs: 0 };
+  const options = { ...common, name: "other", dir: join(root, "other"), backup, autopilot, thread };
+  for (const node of [await open(options), await open(options)]) {
+    await expect.poll(() => node.status.reason, WAIT).toContain("started again without");
+    const client = node.client();
+    await expect.poll(() => client.status("").catch(() => undefined), WAIT).toBeDefined();
+    await expect(client.put("key", "2", { timeoutMs: 1_000 })).rejects.toMatchObject({ outcome: "rejected" });
+    await expect(client.get("key", { timeoutMs: 200 })).rejects.toThrow("started again without this replica");
+  }
+  expect(await voter.client().getText("key")).toBe("1");
 });

@@ -276,8 +276,13 @@ export class Watches implements RaftHostObserver {
   /** Fails all streams, because the member stops. */
   end(error: StoreError): void {
     this.#timer?.cancel();
-    for (const open of [...this.#open]) open.end(error);
+    this.endStreams(error);
     this.#hub.stop();
+  }
+
+  /** Fails the streams that are open now. */
+  endStreams(error: StoreError): void {
+    for (const open of [...this.#open]) open.end(error);
   }
 
   /** Stops like a killed process, without notifying the clients. */

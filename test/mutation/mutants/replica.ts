@@ -208,6 +208,27 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     { in: "supersedes", find: "a.generation > b.generation", replace: "false" },
     "meets it",
   ),
+  pilot(
+    "writes-through-old-followers",
+    "the clients of a superseded replica use its old followers",
+    { in: "NodeRoute.#mayUseVoters", find: "!this.#host.isSuperseded", replace: "true" },
+    "gets nothing from the old followers",
+    "superseded",
+  ),
+  pilot(
+    "waits-for-old-voters",
+    "a call in flight gets its response from a generation that a recovery has replaced",
+    { in: "Router.#followRecovery", find: "this.#leaveVoters()", replace: "void 0" },
+    "ends its calls in flight",
+    "superseded",
+  ),
+  pilot(
+    "superseded-member-completes-calls",
+    "a superseded member goes on with its open watches and its writes in flight",
+    { in: "Lifecycle.#runEffects", find: "this.member?.endSupersededCalls()", replace: "void 0" },
+    "ends its watches",
+    "superseded",
+  ),
   generation(
     "serves-at-start",
     "an old voter serves before it has asked the target",
