@@ -26,6 +26,8 @@ delete process.env.NODE_EXTRA_CA_CERTS;
 // quorate's texts say `npx quorate`, unless `quorate` is installed. The tests compare the texts of a machine where it is.
 process.env.PATH = `${resolve("test/support/bin")}${delimiter}${process.env.PATH}`;
 delete process.env.npm_command;
+// In a pod, `doctor` would suggest other commands.
+delete process.env.KUBERNETES_SERVICE_HOST;
 
 export default defineConfig({
   test: {

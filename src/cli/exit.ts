@@ -1,5 +1,7 @@
 import { type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
+import { restartAdvice } from "../base/restart-advice.ts";
 import { ownCommand, runnableAnywhere } from "../platform/node/own-command.ts";
+import { isInPod } from "../platform/node/pod.ts";
 import { GO_DEADLINE } from "../protocol/etcd/status.ts";
 import { USER_EMPTY } from "../protocol/identity.ts";
 
@@ -72,8 +74,7 @@ export function withRunnableCommands(text: string): string {
 
 /** Hints for errors whose message does not say what to do. */
 const HINTS: Partial<Record<string, string>> = {
-  UNAVAILABLE:
-    "an embedded member listens only with the option `listenClientUrl`. If the member is down, restart it in the directory where it ran, because its data is there, or set --endpoints to other members. With the autopilot, a spare or a waiting replica does not listen: try another replica, and read `node.status.reason`. If the disks of most of its voters are lost, `quorate recover` restores the store",
+  UNAVAILABLE: `an embedded member listens only with the option \`listenClientUrl\`. If the member is down, restart it in the directory where it ran, because its data is there, or set --endpoints to other members. With the autopilot, a spare or a waiting replica does not listen: try another replica, and read \`node.status.reason\`. ${restartAdvice()}. If the disks of most of its voters are lost, \`quorate recover\` restores the store`,
   ADDRESS_IN_USE:
     "stop the process that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-urls URL`; 0 picks free ports)",
   NO_SPACE:
@@ -93,7 +94,10 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
     return "start the new member as `quorate member add` printed. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
   // A removed member has only a description.
   const flag = `--name ${name.includes(" ") ? "NAME" : name}`;
-  return `restart it on its host, with its old data directory: \`systemctl start quorate\`, or \`quorate server ${flag} --config FILE\`, or the application that embeds it; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
+  const how = isInPod()
+    ? "`kubectl get pods` shows why it does not run"
+    : `\`systemctl start quorate\`, or \`quorate server ${flag} --config FILE\`, or the application that embeds it`;
+  return `restart it on its host, with its old data directory: ${how}; if the quorum is permanently lost: docs/operations/deployment.md#recover-from-quorum-loss`;
 }
 
 /**

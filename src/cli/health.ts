@@ -5,6 +5,7 @@ import { DEFAULT_ENDPOINTS, endpointUrl } from "../client/addresses.ts";
 import { checkHealth, type HealthIssue } from "../health/checks.ts";
 import type { MemberStats } from "../health/stats.ts";
 import { quoted } from "../platform/node/own-command.ts";
+import { isInPod } from "../platform/node/pod.ts";
 import { parseAddress } from "../transport/address.ts";
 import { EXIT, fail, SilentExit, withRunnableCommands } from "./exit.ts";
 import { connectionFlags, type Globals, requireRunning, withClient } from "./globals.ts";
@@ -29,7 +30,7 @@ function healthIssues(
   queriedHosts?: readonly string[],
 ): readonly HealthIssue[] {
   const endpoints = globals.endpoints.join() === DEFAULT_ENDPOINTS ? [] : globals.endpoints.map(quoted);
-  return checkHealth(members, queriedHosts, endpoints, connectionFlags(globals)).map((issue) => ({
+  return checkHealth(members, queriedHosts, endpoints, connectionFlags(globals), isInPod()).map((issue) => ({
     ...issue,
     action: withRunnableCommands(issue.action),
     command: issue.on === undefined ? withRunnableCommands(issue.command) : issue.command,

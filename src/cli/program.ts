@@ -1,6 +1,7 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
-import { type Argument, Help } from "commander";
+import { type Argument, type Command, Help } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
+import { fail } from "./exit.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
 import { formatOf } from "./output/formats.ts";
 
@@ -46,6 +47,24 @@ function argumentTerm(argument: Argument): string {
   return argument.required ? `<${name}>` : `[${name}]`;
 }
 
+/** The placeholders of the values that are never empty. A key, a prefix or a password may be. */
+const NEVER_EMPTY = /[<[](url|peer-url|file|dir|moment|member)[>\]]$/;
+
+/** A shell passes an empty value for a variable that is not set. The command would take it for an address or a path. */
+function requireValues(command: Command): void {
+  // A member that already runs with an empty `--data-dir` has its data in the working directory, and must start again.
+  const runsMembers = ["server", "cluster"].includes(command.name());
+  const options = command.options.filter(({ flags }) => !(runsMembers && flags.endsWith("<dir>")));
+  const values = [
+    ...command.registeredArguments.map((each, i) => [`the argument ${argumentTerm(each)}`, command.processedArgs[i]]),
+    ...options.map((option) => [`the value of ${option.flags}`, command.getOptionValue(option.attributeName())]),
+  ];
+  for (const [what, value] of values) {
+    if (value !== "" || !NEVER_EMPTY.test(what)) continue;
+    fail("badArguments", `${what} is empty. If it comes from a variable, set that in the shell that runs this command`);
+  }
+}
+
 /** The widest column of flags that leaves room for the longest environment variable in 80 columns. */
 const MAX_TERM_WIDTH = 36;
 
@@ -79,7 +98,10 @@ export async function buildProgram(args: readonly string[] = []): Promise<Quorat
       "$ quorate get greeting",
     );
   addGlobalOptions(program);
-  program.hook("preAction", (_, command) => void formatOf(command));
+  program.hook("preAction", (_, command) => {
+    formatOf(command);
+    requireValues(command);
+  });
   const named = program.parseOptions([...args]).operands[0] ?? "";
   const wanted = Object.hasOwn(COMMANDS, named) ? [COMMANDS[named]!] : Object.values(COMMANDS);
   for (const register of await Promise.all(wanted.map((load) => load()))) register(program);

@@ -26,6 +26,7 @@ import {
   type LocalReplica,
   metricsWithoutMember,
 } from "../replica/local-replica.ts";
+import { explainStop } from "../replica/recovery/interruptions.ts";
 import { simulatedNodes } from "../replica/simulated.ts";
 import { type NodeStatus, RECOVER_OPTIONS, type RecoverOptions, type Recovery, type Role } from "../replica/status.ts";
 import { fixedReplica } from "./fixed-replica.ts";
@@ -305,7 +306,8 @@ export class Node implements AsyncDisposable {
   async recover(options: RecoverOptions = {}): Promise<Recovery> {
     check(RECOVER_OPTIONS, options);
     const { to, dryRun, lockDelayMs } = options;
-    return this.#replica.recover({ to: to?.toString(), dryRun, lockDelayMs }).catch(throwForCaller);
+    const recovery = this.#replica.recover({ to: to?.toString(), dryRun, lockDelayMs });
+    return recovery.catch((error: unknown) => throwForCaller(explainStop(error)));
   }
 
   /**

@@ -4,6 +4,7 @@
  * names and descriptions, and a test compares them with the table.
  */
 import { formatId } from "../base/ids.ts";
+import { restartAdvice } from "../base/restart-advice.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback, isLoopbackUrl } from "../transport/address.ts";
 import { autopilotOf } from "./autopilot.ts";
@@ -89,6 +90,8 @@ export interface HealthCheck {
   readonly action: string;
   /** Replaces `action` if the cluster has the autopilot, with which nobody changes the members by hand. */
   readonly autopilotAction?: string;
+  /** Replaces `action` on Kubernetes. */
+  readonly podAction?: string;
   /** Follows `action`, except in the alert. */
   readonly note?: string;
   /** The metrics do not show this issue, so it has no alert. */
@@ -136,17 +139,15 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 0,
     text: "no member of {cluster} responds",
     action: "Start the members. If they are running, check the network and their certificates.",
-    note: "An embedded member has a client port only with the option `listenClientUrl`. With the autopilot, a spare or a waiting replica has none. So try another replica, and read `node.status.reason`, which says why a replica waits. If the disks of most of its voters are lost, `quorate recover` restores the store.",
+    note: `An embedded member has a client port only with the option \`listenClientUrl\`. With the autopilot, a spare or a waiting replica has none. So try another replica, and read \`node.status.reason\`, which says why a replica waits. ${restartAdvice()}. If the disks of most of its voters are lost, \`quorate recover\` restores the store.`,
     find: ({ responding }) => once(responding.length === 0, START),
   },
   NoLeader: {
     severity: "critical",
     limit: 0,
     text: "{cluster} has no leader, so writes are unavailable",
-    action:
-      "Start the members that are down. A quorum of members must be running and able to reach each other. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss",
-    autopilotAction:
-      "Start the voters that are down, with their disks. A spare cannot replace a voter without a quorum. If the disks are lost, see docs/operations/backup-and-restore.md",
+    action: `A quorum of members must be running and able to reach each other. ${restartAdvice("the missing members")}. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss`,
+    autopilotAction: `A spare cannot replace a voter without a quorum. ${restartAdvice("the missing voters")}. If the disks are lost, see docs/operations/backup-and-restore.md`,
     find: ({ all, responding, running }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
@@ -384,6 +385,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "{cluster} has had no backup for a day",
     action:
       "Run `systemctl status quorate-backup` to see why. If authentication is enabled, the backup needs a user with the root role.",
+    podAction:
+      "The log of the job that saves the snapshots says why. If authentication is enabled, the backup needs a user with the root role.",
     // Members forget earlier backups when they restart, and some clusters need none. So report only that backups have
     // stopped.
     find: ({ responding }, limit) => {
@@ -499,13 +502,14 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
  * Runs the health checks. Returns the issues, worst first, or an empty list if the cluster is healthy. `members` is the
  * result of `client.stats()`. If no member has responded, `members` is empty, and `triedHosts` lists the hosts that the
  * caller tried. With `endpoints`, each suggested command that calls the cluster passes them as `--endpoints`,
- * followed by `flags`.
+ * followed by `flags`. With `isInPod`, no command needs the machine's init system or its administrator.
  */
 export function checkHealth(
   members: readonly MemberStats[],
   triedHosts: readonly string[] = [],
   endpoints: readonly string[] = [],
   flags: readonly string[] = [],
+  isInPod: boolean = false,
 ): HealthIssue[] {
   const responding = members.filter((one): one is Responding => one.now !== undefined);
   const running = members.filter((one) => one.now !== undefined || isPartlyReachable(one, responding));
@@ -514,11 +518,13 @@ export function checkHealth(
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
   const hasAutopilot = autopilotOf(members) !== undefined;
   return (Object.entries(HEALTH_CHECKS) as [HealthCheckId, HealthCheck][]).flatMap(
-    ([id, { severity, limit, text, action, autopilotAction, note, find }]) =>
+    ([id, { severity, limit, text, action, autopilotAction, podAction, note, find }]) =>
       find({ all: members, responding, running, revision }, limit).map((found) => {
         const { member, placeholders = {} } = found;
         const isAutomatic = hasAutopilot && autopilotAction !== undefined;
-        const { command, runOnMember }: Case = isAutomatic ? { command: STATUS } : found;
+        const usual: Case = isAutomatic ? { command: STATUS } : found;
+        const { command, runOnMember } = isInPod && !isLocal ? inPod(usual) : usual;
+        const ownAction = found.action ?? (isInPod ? podAction : undefined) ?? action;
         const name = member === undefined ? undefined : nameOf(member);
         const names: Readonly<Record<string, string>> = { cluster: "the cluster", member: name ?? "", ...placeholders };
         const bare = isLocal ? withoutSystemd(command, name, responding) : command;
@@ -527,7 +533,7 @@ export function checkHealth(
           id,
           severity,
           member: name,
-          action: [isAutomatic ? autopilotAction : (found.action ?? action), note].join(" ").trimEnd(),
+          action: [isAutomatic ? autopilotAction : ownAction, note].join(" ").trimEnd(),
           command: isLocal ? withOwnCommand(complete, responding) : complete,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),
@@ -545,6 +551,13 @@ function withoutSystemd(command: string, name: string | undefined, responding: r
   }
   const [first = ""] = command.split(` && ${RESTART}`);
   return first.includes("systemctl") ? "quorate top" : first;
+}
+
+/** No command restarts a pod, because its data may end with it. */
+function inPod(found: Case): Case {
+  if (found.command === START) return { command: "kubectl get pods -o wide" };
+  const needsMachine = /\b(systemctl|journalctl|timedatectl|ip link)\b/.test(found.command);
+  return needsMachine ? { command: "quorate top" } : found;
 }
 
 function withConnection(

@@ -54,4 +54,6 @@ export interface World extends Resources {
   readonly log: Logger;
   /** What users run instead of `quorate` on this host, such as `cd /app && npx quorate`. Default: `quorate`. */
   readonly ownCommand?: string | undefined;
+  /** Whether the process runs on Kubernetes. Only the advice in the log depends on it. */
+  readonly isInPod?: boolean | undefined;
 }

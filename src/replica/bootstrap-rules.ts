@@ -5,6 +5,7 @@
 
 import type { ClusterIdentity, Report } from "../autopilot/report.ts";
 import { formatId } from "../base/ids.ts";
+import { restartAdvice } from "../base/restart-advice.ts";
 
 /** What permits a bootstrap. */
 export type Authority =
@@ -92,7 +93,7 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
   const member = peers.find(({ view }) => view !== undefined);
   const waitForMember = (objection: string): StartupStep => {
     const mayBeLost = periodsSearched > 0 && member === undefined && !peers.some(({ isFounding }) => isFounding);
-    const remedy = mayBeLost ? `. If its voters are lost, ${advice.recover}` : "";
+    const remedy = mayBeLost ? `. ${restartAdvice()}. If its voters are lost, ${advice.recover}` : "";
     return wait(`${objection}: waiting for a member of that cluster${remedy}`);
   };
   if (member?.hasOnlyDialledIn === true) {

@@ -38,6 +38,7 @@ import { MemberHost, type Metrics } from "./member-host.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "./polled.ts";
 import { nextReadiness, type Readiness, WARN_AFTER_MS, waitingState } from "./readiness.ts";
 import { cancelled, Founder } from "./recovery/founder.ts";
+import { explainStop } from "./recovery/interruptions.ts";
 import { type RecoveringReplica, recover } from "./recovery/recover.ts";
 import { objectionToBootstrap } from "./recovery/recovery-rules.ts";
 import { type RequestRole, requestRoleOf } from "./recovery/request-rules.ts";
@@ -239,14 +240,24 @@ export class Lifecycle implements Stage {
         () => new StoreError("STOPPED", { outcome }),
       );
     } catch (error) {
-      // A close or a failure cancels the founding, and the calls of the target.
-      const failure = this.#state?.kind === "stopping" ? this.#state.error : undefined;
-      if (!StoreError.is(error, "CANCELLED") || (this.#exit?.kind !== "close" && failure === undefined)) throw error;
-      throw new StoreError("STOPPED", { outcome: error.outcome, cause: failure ?? error });
+      throw this.#errorOfRecovery(error);
     } finally {
       unsubscribe();
       call.abort();
     }
+  }
+
+  /** If the replica stops, that is the first cause. */
+  #errorOfRecovery(error: unknown): unknown {
+    const state = this.#state?.kind === "stopped" ? this.#state.from : this.#state;
+    const stopError = state?.kind === "stopping" ? state.error : undefined;
+    const failure = stopError ?? this.#exit?.error ?? this.#facts?.member?.error;
+    if (this.#exit?.kind !== "close" && failure === undefined) return explainStop(error);
+    // A close or a failure cancels the founding, and the calls of the target.
+    if (!StoreError.is(error, "CANCELLED") && !StoreError.is(error, "STOPPED")) return error;
+    const stopped = new StoreError("STOPPED", { outcome: error.outcome, cause: failure });
+    const what = failure === undefined ? "is shutting down" : "has failed";
+    return explainStop(stopped, `the replica ${this.#config.name} ${what}`);
   }
 
   #factsForCommand(): [ReplicaFacts, Search] {

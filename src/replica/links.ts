@@ -34,6 +34,7 @@ import {
 import type { Connection, Listener, Network } from "../transport/network.ts";
 import { peerListenOptions } from "../transport/peers.ts";
 import { RejectionLog } from "../transport/rejection-log.ts";
+import { effectOfRecovery } from "./recovery/interruptions.ts";
 import type { Recovery, RecoveryRequest } from "./status.ts";
 
 const REPORT = 1;
@@ -516,13 +517,16 @@ export async function requestBootstrap(world: CommandWorld, url: string): Promis
 
 /** Makes the replica at this peer address recover its cluster. Throws the errors of `Autopilot.recover`. */
 export async function requestRecovery(world: CommandWorld, url: string, request: RecoveryRequest): Promise<Recovery> {
-  return jsonIn(await sendCommand(world, url, jsonFrame(RECOVER, request)));
+  const effect = effectOfRecovery(request.dryRun === true ? "rejected" : "unknown");
+  return jsonIn(await sendCommand({ ...world, effect }, url, jsonFrame(RECOVER, request)));
 }
 
 type CommandWorld = Omit<LinkWorld, "network"> & {
   readonly network: Pick<Network, "dial">;
   /** Closes the connection, which ends the command at the replica too. */
   readonly signal?: AbortSignal | undefined;
+  /** The last sentence of the error, if the command gets no response. */
+  readonly effect?: string;
 };
 
 const jsonFrame = (kind: number, value: object): Uint8Array =>
@@ -538,9 +542,12 @@ async function sendCommand(
 ): Promise<Uint8Array> {
   const connection = await world.network.dial(url, DIAL);
   const done = deferred<string | Uint8Array>();
-  const fail = (code: StoreError["code"], message?: string): void =>
-    done.reject(new StoreError(code, { outcome: "unknown", ...(message === undefined ? {} : { message }) }));
-  const startTimer = (): Timer => world.clock.after(COMMAND_TIMEOUT_MS, () => fail("TIMEOUT"));
+  const fail = (code: StoreError["code"], why: string): void => {
+    const message = world.effect === undefined ? why : `${why}. ${world.effect}`;
+    done.reject(new StoreError(code, { outcome: "unknown", message }));
+  };
+  const onSilence = (): void => fail("TIMEOUT", `quorate: the replica at ${url} does not respond`);
+  const startTimer = (): Timer => world.clock.after(COMMAND_TIMEOUT_MS, onSilence);
   let timer = startTimer();
   const unsubscribe = onceAborted(world.signal, () => fail("CANCELLED", `quorate: ${CALLER_LOST}`));
   shakeHands(

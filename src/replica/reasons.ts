@@ -7,6 +7,7 @@ import { isEmpty, newestUpload } from "../backup/catalog.ts";
 import { isSealedElsewhere, MARKERS, targetFormatError } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
 import { formatId } from "../base/ids.ts";
+import { restartAdvice } from "../base/restart-advice.ts";
 import { isVoter } from "../raft/membership.ts";
 import { waitingForTarget } from "../server/backup/target-guard.ts";
 import { rolledBackAdvice } from "../state-machine/generation-errors.ts";
@@ -38,7 +39,7 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
   const { config, state, cluster, target } = facts;
   if (facts.isSuperseded) {
     const text = "the cluster has started again without this replica, and none of its new members responds";
-    return afterNetworkCause(facts, search, text + adviceOf(facts, search));
+    return afterNetworkCause(facts, search, text + adviceOf(facts, search, "those members"));
   }
   if (facts.isRolledBack) return rolledBackReason(facts);
   if (target === undefined) return `${STOPPED} with the option backup: set it again, or ${config.advice.unseal}`;
@@ -170,21 +171,22 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   if (!mayHaveLeader(value)) {
     const reachesSeal = value.backups.some((each) => each.isSealed && each.generation === newestGeneration(value));
     const which = reachesSeal ? "that has stopped cleanly" : "whose last backup is corrupt or incomplete";
-    return `${text} ${which}: ${WAITING_FOR_FOUNDER}${advises ? `. If none does, ${remedy}` : ""}`;
+    const advice = advises ? `. ${restartAdvice()}. If none starts the cluster, ${remedy}` : "";
+    return `${text} ${which}: ${WAITING_FOR_FOUNDER}${advice}`;
   }
-  if (advises) return `${unclean}. If its voters are lost, ${remedy}`;
+  if (advises) return `${unclean}. ${restartAdvice()}. If its voters are lost, ${remedy}`;
   // On a slow machine, finding a healthy cluster takes a while. Without a peer port, there is none to find.
   return config.peerUrl === undefined ? unclean : `${text}: looking for its members`;
 }
 
-function adviceOf(facts: ReplicaFacts, search: Search): string {
+function adviceOf(facts: ReplicaFacts, search: Search, missing?: string): string {
   const unknownFormat = facts.target?.value?.unknownFormat;
   if (unknownFormat !== undefined) return `, and ${formatReason(unknownFormat)}`;
   if (isAlive(facts)) return ". The cluster still uploads backups, so look for a network partition";
   const advises = periodsSearched(search, facts) > 0 && !seesFounder(facts);
   if (!advises) return "";
   if (hasNothingToRecover(facts)) return `, and ${NO_USABLE_BACKUP}. ${NEEDS_DATA}`;
-  return `. If their data is lost, ${recoveryAdvice(facts)}`;
+  return `. ${restartAdvice(missing)}. If their data is lost, ${recoveryAdvice(facts)}`;
 }
 
 /** `recover` then refuses, because an empty start could hide a loss. */

@@ -1,5 +1,7 @@
 /** `quorate recover`: makes the replicas found the next generation of their cluster, after a quorum loss or a mistake. */
 import { messageOf, StoreError } from "../../base/errors.ts";
+import { restartAdvice } from "../../base/restart-advice.ts";
+import { explainStop } from "../../replica/recovery/interruptions.ts";
 import type { Recovery, RecoveryRequest } from "../../replica/status.ts";
 import { EXIT, fail } from "../exit.ts";
 import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
@@ -58,6 +60,9 @@ export function registerRecover(program: QuorateCommand): void {
       if (asks) await confirm(planOf(await untilInterrupted(recover, { ...request, dryRun: true }), true));
       const recovery = await untilInterrupted(recover, { ...request, dryRun });
       if (format === "json" && to !== undefined && !asks) process.stderr.write(`${USERS_GO_BACK}\n`);
+      if (dryRun && to === undefined && recovery.mayLose !== undefined) {
+        process.stderr.write(`${restartAdvice()}. Recover only if their data is lost\n`);
+      }
       const plan = asks ? [] : planOf(recovery, to !== undefined);
       const lines = [...plan, ...(dryRun ? ["Nothing was changed"] : resultOf(recovery))];
       process.stdout.write(`${format === "json" ? JSON.stringify(recovery) : lines.join("\n")}\n`);
@@ -92,7 +97,7 @@ async function untilInterrupted(recover: Recover, request: RecoveryRequest): Pro
   try {
     return await recover(request, interrupt.signal);
   } catch (error) {
-    if (!interrupt.signal.aborted || !StoreError.is(error)) throw error;
+    if (!interrupt.signal.aborted || !StoreError.is(error)) throw explainStop(error);
     if (error.outcome === "rejected" || request.dryRun === true)
       fail("interrupted", "interrupted: nothing was changed");
     const cause = error.code === "CANCELLED" ? "" : ` (${messageOf(error)})`;

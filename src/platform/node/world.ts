@@ -7,6 +7,7 @@ import { NodeClock } from "./clock.ts";
 import { NodeDisk } from "./disk.ts";
 import { runnableAnywhere } from "./own-command.ts";
 import { bcryptPasswords } from "./passwords.ts";
+import { isInPod } from "./pod.ts";
 import { hmac, NodeRandom } from "./random.ts";
 import { memoryLimit, processResources } from "./resources.ts";
 import { loadUi } from "./ui-assets.ts";
@@ -35,6 +36,7 @@ export function nodeWorld({ dir, log, memoryLimitBytes = memoryLimit() }: NodeWo
     passwords: bcryptPasswords(),
     log: log ?? silent,
     ownCommand: runnableAnywhere("quorate"),
+    isInPod: isInPod(),
     ...resources,
     loadUi,
   };

@@ -12,6 +12,7 @@ export interface HealthLogOptions {
   readonly log: Logger;
   readonly raftHost: RaftHost;
   readonly isLeaderless: () => boolean;
+  readonly isInPod?: boolean | undefined;
 }
 
 export class HealthLog {
@@ -24,13 +25,13 @@ export class HealthLog {
   }
 
   report(members: readonly MemberStats[]): void {
-    const { log, raftHost, isLeaderless } = this.#options;
+    const { log, raftHost, isLeaderless, isInPod } = this.#options;
     if (raftHost.soft.role !== "leader" && !isLeaderless()) {
       this.#logged = new Map();
       return;
     }
     // The autopilot logs this one, because only it knows the zones.
-    const found = checkHealth(members).filter(({ id }) => id !== "NoZoneFailureTolerance");
+    const found = checkHealth(members, [], [], [], isInPod).filter(({ id }) => id !== "NoZoneFailureTolerance");
     const now = new Map(found.map((issue) => [`${issue.id} ${issue.text}`, issue]));
     for (const [key, { id, text, action, command, on }] of now) {
       if (!this.#logged.has(key)) log.warn({ check: id, action, command, on }, text);

@@ -29,6 +29,7 @@ export interface StatsCollectorOptions extends Omit<MetricSources, "counts" | "p
   readonly metrics: MetricsSink;
   readonly backupUrl?: string | undefined;
   readonly ownCommand?: string | undefined;
+  readonly isInPod?: boolean | undefined;
   readonly startCommands?: Readonly<Record<string, string>> | undefined;
 }
 

@@ -229,6 +229,12 @@ describe("bad arguments print a one-line error and change nothing", () => {
     ["a quota that is none", ["cluster", "--quota-backend-bytes", "-2"], 128, "Expected an integer of at least -1"],
     ["two listen URLs", ["server", "--listen-client-urls", "ws://127.0.0.1:0,ws://[::1]:0"], 128, "Give only one URL"],
     ["alarms as a table", ["alarm", "list", "now"], 128, "too many arguments"],
+    ["an empty URL to recover", ["recover", ""], 128, "the argument [url] is empty"],
+    ["an empty directory to recover", ["recover", "--data-dir", ""], 128, "--data-dir <dir> is empty"],
+    ["an empty address to bootstrap", ["bootstrap", ""], 128, "the argument <peer-url> is empty"],
+    ["an empty secret file", ["bootstrap", "a:1", "--secret-file", ""], 128, "--secret-file <file> is empty"],
+    ["an empty file to restore", ["snapshot", "restore", ""], 128, "the argument <file> is empty"],
+    ["an empty backup URL", ["server", "--backup-url", ""], 128, "--backup-url <url> is empty"],
     ["too many nodes", ["cluster", "--nodes", "50"], 128, "from 1 to 9"],
   ];
 

@@ -30,7 +30,9 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   expect([code, stderr]).toEqual([2, expect.stringMatching(/\(give the peer address of a running replica\)\n$/)]);
   const empty = await open("b", "empty");
   await expect.poll(() => a!.isReady, { timeout: 60_000 }).toBe(false);
-  expect((await recover(1, "--dry-run")).stdout).toMatch(
+  const dryRun = await recover(1, "--dry-run");
+  expect(dryRun.stderr).toMatch(/^First run the old replicas again on their disks.*Recover only if/);
+  expect(dryRun.stdout).toMatch(
     /^source: replica a, at revision 2, \d+ s old\nmay be lost: writes that had not reached a\nNothing was changed\n$/,
   );
   expect(a!.isReady).toBe(false);

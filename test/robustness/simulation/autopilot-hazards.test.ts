@@ -4,6 +4,7 @@
  */
 import { describe, expect, test } from "vitest";
 import { formatId } from "../../../src/base/ids.ts";
+import { restartAdvice } from "../../../src/base/restart-advice.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
@@ -114,7 +115,10 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
     const b: Peer = { instance: "b1", name: "b", hasData: true };
     const reason = "b has data: waiting for a member of that cluster";
     expect(startupStep(self, [{ ...b, isFounding: true }])).toEqual({ kind: "wait", reason });
-    expect(startupStep(self, [b])).toEqual({ kind: "wait", reason: `${reason}. If its voters are lost, recover` });
+    expect(startupStep(self, [b])).toEqual({
+      kind: "wait",
+      reason: `${reason}. ${restartAdvice()}. If its voters are lost, recover`,
+    });
   });
 
   test("the command bootstraps nothing beside a replica that knows a cluster", async () => {

@@ -1,7 +1,7 @@
 /** Seals and recoveries, on virtual time (docs/operations/backup-and-restore.md). */
 import { describe, expect, test } from "vitest";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
-import { messageOf } from "../../../src/base/errors.ts";
+import { messageOf, StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { acquireLock, withLock } from "../../../src/concurrency/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
@@ -14,6 +14,7 @@ import { simulatedClient } from "../../support/simulated-client.ts";
 import { listOf, type ReplicaOptions, type SimulatedReplicas } from "../../support/simulated-replicas.ts";
 
 const NEW = ["x", "y", "z"];
+const LOSSLESS_FIRST = /(again on their disks, with the last good release|Give all replicas that one).*quorate recover/;
 const closeAll = ({ world, replicas }: Rig, limitMs = 1_000) =>
   world.settle(Promise.all([...replicas.running.keys()].map((host) => replicas.close(host))), limitMs);
 const killAll = ({ replicas }: Rig) => [...replicas.running.keys()].map((host) => replicas.kill(host));
@@ -37,7 +38,11 @@ const backedUp = async (rig: Rig, host: string, value: string): Promise<void> =>
 /** Nothing serves, however long the replicas wait. */
 async function expectWaiting(rig: Rig, reason: RegExp): Promise<void> {
   await rig.world.runFor(15_000);
-  for (const host of rig.replicas.running.keys()) expect(rig.stateOf(host).reason ?? "ready").toMatch(reason);
+  for (const host of rig.replicas.running.keys()) {
+    const text = rig.stateOf(host).reason ?? "ready";
+    expect(text).toMatch(reason);
+    if (text.includes("quorate recover")) expect(text).toMatch(LOSSLESS_FIRST);
+  }
 }
 
 describe("a bootstrap by the target", () => {
@@ -559,6 +564,53 @@ describe("recover", () => {
     expect(await recover(rig, "a")).toMatchObject({ source: { kind: "replica" }, generation: 2 });
     await rig.ready(30_000);
     expect(await rig.get("b")).toBe("1");
+  });
+
+  test("names the replica with the newest data if that shuts down, and says that nothing was changed", async () => {
+    const rig = await started(44, THREE);
+    rig.wipe("b");
+    rig.wipe("c");
+    await rig.start(["x"]);
+    await rig.world.runFor(5_000);
+    void rig.replicas.close("a");
+    await rig.world.runFor(100);
+    await expect(recover(rig, "x")).rejects.toMatchObject({
+      code: "STOPPED",
+      outcome: "rejected",
+      message: expect.stringMatching(/because the replica a is shutting down\. Nothing was changed.*again on its disk/),
+    });
+  });
+
+  test("names the error with which its replica fails", async () => {
+    const rig = await started(45, THREE, withBackup());
+    rig.wipe("b");
+    rig.wipe("c");
+    const { autopilot } = rig.replicas.get("a");
+    const recovery = autopilot.recover({}).catch((error: unknown) => error);
+    await rig.world.runFor(100);
+    autopilot.member!.fail(new StoreError("DISK_FAILED", { message: "quorate: the disk is gone" }));
+    expect(await rig.world.settle(recovery)).toMatchObject({
+      code: "STOPPED",
+      message: expect.stringContaining("the replica a has failed (the disk is gone). Nothing was changed"),
+    });
+  });
+
+  test("says that it may have happened if the replica that carries it out dies", async () => {
+    const rig = await started(46, THREE);
+    rig.wipe("b");
+    rig.wipe("c");
+    await rig.start(["x"]);
+    await rig.world.runFor(5_000);
+    const recovery = rig.replicas
+      .get("x")
+      .autopilot.recover({})
+      .catch((error: unknown) => error);
+    await rig.until(() => rig.stateOf("a").reason?.includes("from its saved data") === true, 10_000);
+    rig.replicas.kill("a");
+    expect(await rig.world.settle(recovery, 30_000)).toMatchObject({
+      outcome: "unknown",
+      message: expect.stringContaining("The recovery may have happened"),
+    });
   });
 
   test("refuses while it reaches a quorum, and without any data", async () => {

@@ -312,6 +312,28 @@ test("no command needs systemd on a single-machine cluster that systemd does not
   expect(commands).not.toContain("quorate cluster");
 });
 
+test("in a pod, no advice needs systemd or deletes a pod", () => {
+  const found = Object.values(CASES).flatMap(([members]) => checkHealth(members, ["quorate-0"], [], [], true));
+  const advice = found.flatMap(({ action, command }) => [action, command]);
+  expect(advice.filter((text) => /systemctl|journalctl|timedatectl|delete pod/.test(text))).toEqual([]);
+  expect(found.find(({ id }) => id === "MemberDown")).toMatchObject({
+    command: "kubectl get pods -o wide",
+    on: undefined,
+  });
+});
+
+test("the way that loses nothing comes before each advice to recover", () => {
+  const actions = Object.values(HEALTH_CHECKS).flatMap(({ action, autopilotAction, note }) => [
+    action,
+    autopilotAction,
+    note,
+  ]);
+  const advising = actions.filter((text) => /recover|backup-and-restore/.test(text ?? ""));
+  expect(advising).toHaveLength(3);
+  for (const text of advising)
+    expect(text).toMatch(/again on their disks, with the last good release.*(recover|restore)/);
+});
+
 test("members that are never at the same index compare state hashes at an older one", () => {
   const busy = (i: number, checkpointHash: number) =>
     member(i, { now: { ...HEALTHY, appliedIndex: 9_000 + i, stateHash: i, checkpointIndex: 8_192, checkpointHash } });

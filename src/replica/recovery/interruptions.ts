@@ -1,0 +1,23 @@
+/** The errors of a `recover` that a stop or a lost connection has cut short. */
+import { ERRORS, messageOf, type Outcome, StoreError } from "../../base/errors.ts";
+
+/** What an operator must know before the next try. */
+export function effectOfRecovery(outcome: Outcome): string {
+  return outcome === "rejected"
+    ? "Nothing was changed"
+    : "The recovery may have happened: the replicas' status and logs show whether it has";
+}
+
+/**
+ * Adds the cause and the effect to a `STOPPED` that has only etcd's message. It may come from the member's storage, from a
+ * worker thread, or from a replica of an earlier release. Returns any other error unchanged.
+ */
+export function explainStop(error: unknown, what: string = "a replica has stopped"): unknown {
+  if (!StoreError.is(error, "STOPPED") || error.message !== ERRORS.STOPPED.message) return error;
+  const { outcome, cause } = error;
+  const isKnown = cause !== undefined && messageOf(cause) !== error.message;
+  const detail = isKnown ? ` (${messageOf(cause).replace(/^quorate: /, "")})` : "";
+  // Without that replica, the next try would take an older state.
+  const message = `quorate: the recovery was cut short, because ${what}${detail}. ${effectOfRecovery(outcome)}. That replica may have the newest data, so run it again on its disk before the next try`;
+  return new StoreError("STOPPED", { outcome, message, cause });
+}
