@@ -2,6 +2,9 @@
 import { readFileSync } from "node:fs";
 import { type ParseArgsConfig, parseArgs } from "node:util";
 
+/** The exit code of a check that cannot run on this machine, as in Automake. The check says what it lacks. */
+export const SKIPPED = 77;
+
 /**
  * Parses the running script's flags. On `--help` or an invalid flag, prints `usage` and exits. `usage` defaults to the
  * script's first comment.

@@ -12,6 +12,7 @@ import { constants, cpus, setPriority, tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { stripVTControlCharacters } from "node:util";
+import { SKIPPED } from "./arguments.ts";
 import { RUN_TS } from "./run-ts-flags.ts";
 import { SHORT_RUN } from "./v8-flags.ts";
 
@@ -72,14 +73,16 @@ function withReason(title: string, message: string = ""): string {
 }
 
 /** Not synchronous, because a check that runs beside it would block once its pipe is full. */
-async function node(title: string, args: readonly string[]): Promise<boolean> {
+async function node(title: string, args: readonly string[]): Promise<number | null> {
   console.log(`\n== ${title}`);
   const [code] = await once(spawn(process.execPath, [...SHORT_RUN, ...args], { cwd: root, stdio: "inherit" }), "close");
-  return code === 0;
+  return code;
 }
 
 async function check(title: string, args: readonly string[]): Promise<void> {
-  if (await node(title, args)) passed += 1;
+  const code = await node(title, args);
+  if (code === 0) passed += 1;
+  else if (code === SKIPPED) skipped.push(title);
   else failures.push(title);
 }
 
@@ -106,6 +109,7 @@ async function mutantsAndSoakTests(): Promise<void> {
   await check(...npm("test:replicas"));
   await check(...npm("test:replicas -- --store seaweedfs"));
   await finishMutants();
+  await check(...npm("test:kubernetes"));
   await check(...npm("jepsen -- --seconds 300 --faults all"));
   // Side by side, because each uses one core, and a virtual clock.
   const simulations = ["sim -- --seconds 600", "sim -- --churn --seconds 300", "test:applications"];
@@ -130,7 +134,7 @@ async function suites(): Promise<void> {
       ...filters,
       ...forVitest,
     ];
-    const ok = await node("suites", ["node_modules/vitest/vitest.mjs", ...args]);
+    const code = await node("suites", ["node_modules/vitest/vitest.mjs", ...args]);
     const before = failures.length;
     const report = JSON.parse(readFileSync(file, "utf8")) as Report;
     count(report);
@@ -139,7 +143,7 @@ async function suites(): Promise<void> {
     const busy = (worked() - workedBefore) / (performance.now() - begun) / cpus().length;
     console.log(`the CPUs were busy for ${Math.round(100 * busy)} % of the time`);
     // An error outside every test, such as an unhandled rejection, fails vitest but no test.
-    if (!ok && failures.length === before) failures.push("suites: vitest failed outside its tests (see above)");
+    if (code !== 0 && failures.length === before) failures.push("suites: vitest failed outside its tests (see above)");
   } catch (error) {
     failures.push(`suites: vitest left no report (${(error as Error).message})`);
   } finally {
