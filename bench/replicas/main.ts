@@ -19,11 +19,14 @@
  * 11. The CPU time of the 400th start of a directory against the 30th.
  * 12. The slowest median put and lock of five healthy replicas, a minute after the leader's fsyncs began to take 900 ms. The
  *     same for a client of each member of etcd. That runs only once, and needs `strace`, `etcd` and Go.
+ * 13. A client with 600 leaderships, and three members: healthy puts and locks, the failover after a kill of the leader, and
+ *     then 30 seconds without a quorum. The CPU time meanwhile, and the times from the restart until a put succeeds, and until all
+ *     leaders work again. A round takes a minute.
  *
  * `--seconds N` is the length of one measurement (default 4, and 30 times that in 6, 8 and 9), and `--rounds N` their number
  * (default 3). `--only NAME` runs one part: "spares" (1 to 3), "standbys", "blue-green", "backup" and "snapshot" (6),
- * "restart", "log", "memory" (9), "pod" (10), "starts" or "limp".
- * `--baseline DIR` also runs 5, 8, 9, 12 and the `kill -9` of 7 with the build of another checkout. In 5, only those of its runs
+ * "restart", "log", "memory" (9), "pod" (10), "starts", "limp" or "outage".
+ * `--baseline DIR` also runs 5, 8, 9, 12, 13 and the `kill -9` of 7 with the build of another checkout. In 5, only those of its runs
  * count that the data survives. `--megabytes N` replaces the 200 MB of 6 to 8.
  */
 import type { ChildProcess } from "node:child_process";
@@ -39,6 +42,7 @@ import { BACKUP_DEFAULTS } from "../../src/backup/options.ts";
 import type { AutopilotOptions, NodeOptions, Role } from "../../src/index.ts";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import { built } from "../../test/support/build.ts";
+import { cpuSeconds } from "../../test/support/process-stats.ts";
 import { etcd } from "../compare/etcd.ts";
 import { machineLine } from "../support/machine.ts";
 import { Scratch, stop } from "../support/scratch.ts";
@@ -98,7 +102,7 @@ interface Extras {
 }
 
 async function start(
-  options: (NodeOptions & Extras) | { readonly endpoints: readonly string[] },
+  options: (NodeOptions | { readonly endpoints: readonly string[] }) & Extras,
 ): Promise<ChildProcess> {
   const args = ["--expose-gc", PROGRAM, JSON.stringify(options)];
   const child = scratch.run(process.execPath, args, { stdio: ["ignore", "inherit", "inherit", "ipc"] });
@@ -163,7 +167,7 @@ function record(name: string, value: number): void {
 
 const table = new Table({ head: ["", "medians", "result", "target", ""], style: { head: [], border: [] } });
 
-/** Compares the medians of two samples: by their difference for megabytes, and otherwise by their ratio. */
+/** Compares the medians of two samples: by their difference for "MB" and "ms later", and otherwise by their ratio. */
 function compare(
   what: string,
   [one, other]: readonly [string, string],
@@ -171,7 +175,7 @@ function compare(
   target?: readonly ["<=" | ">=", number],
 ): void {
   const [a, b] = [one, other].map((name) => (samples.has(name) ? median(samples.get(name)!) : NaN)) as [number, number];
-  const [result, suffix] = unit === "MB" ? [a - b, "MB"] : [a / b, "x"];
+  const [result, suffix] = unit === "MB" || unit === "ms later" ? [a - b, unit] : [a / b, "x"];
   const isMet = target?.[0] === "<=" ? result <= target[1] : result >= (target?.[1] ?? 0);
   const unmet = Number.isNaN(result) ? "not measured" : "MISSED";
   const verdict = target === undefined ? ["", ""] : [`${target.join(" ")} ${suffix}`, isMet ? "met" : unmet];
@@ -574,6 +578,100 @@ async function measureLimp(): Promise<void> {
   }
 }
 
+const LEADERSHIPS = 600;
+const OUTAGE_MS = 30_000;
+
+/** The times are Unix times in milliseconds. */
+interface Recovery {
+  readonly putAt: number;
+  readonly workAt: number;
+  /** How many leaderships were lost so far. */
+  readonly lost: number;
+}
+
+/** Three members that can restart at their addresses, and a client of them. */
+async function startFixedCluster(build: string, library: string | undefined) {
+  const port = await freeBlock(6);
+  const peers = [0, 1, 2].map((i) => ({ name: `member-${port + i}`, peerUrl: `ws://127.0.0.1:${port + i}` }));
+  const endpoints = peers.map((_, i) => `ws://127.0.0.1:${port + 3 + i}`);
+  const dir = join(scratch.dir, `outage-${++started}`);
+  const startMember = (i: number): Promise<ChildProcess> => {
+    const { name } = peers[i]!;
+    return start({ name, dir: join(dir, name), peers, listenClientUrl: endpoints[i]!, library });
+  };
+  const members = await Promise.all(peers.map((_, i) => startMember(i)));
+  return { build, members, startMember, client: await start({ endpoints, library }) };
+}
+
+type FixedCluster = Awaited<ReturnType<typeof startFixedCluster>>;
+
+const isRunning = (child: ChildProcess): boolean => child.signalCode === null;
+
+async function killLeader({ members }: FixedCluster): Promise<void> {
+  const running = members.filter(isRunning);
+  await killAll([running[(await statusesOf(running)).findIndex(({ isLeader }) => isLeader)]!]);
+}
+
+async function recordHealthy({ build, client }: FixedCluster): Promise<void> {
+  for (const command of ["write", "lock"]) {
+    await ask(client, command, { ms: ms / 8, callers: CALLERS });
+    record(`${command}, ${build}`, await ask<number>(client, command, { ms: ms / 4, callers: CALLERS }));
+  }
+}
+
+async function recordFailover(cluster: FixedCluster): Promise<void> {
+  await ask(cluster.client, "lead", { count: LEADERSHIPS });
+  await killLeader(cluster);
+  const killedAt = Date.now();
+  const { putAt, lost } = await ask<Recovery>(cluster.client, "recover");
+  if (lost > 0) throw new Error(`${cluster.build}: a failover has ended ${lost} leaderships`);
+  record(`failover, ${cluster.build}`, putAt - killedAt);
+}
+
+async function recordRecovery({ build, members, startMember }: FixedCluster, recovery: Promise<Recovery>) {
+  const election = ask<number>(members.find(isRunning)!, "elected");
+  const restartedAt = Date.now();
+  const restarted = await Promise.all(members.flatMap((member, i) => (isRunning(member) ? [] : [startMember(i)])));
+  const [electedAt, { putAt, workAt, lost }] = await Promise.all([election, recovery]);
+  if (lost !== LEADERSHIPS) throw new Error(`${build}: the outage has ended ${lost} leaderships`);
+  record(`election, ${build}`, electedAt - restartedAt);
+  record(`first put, ${build}`, putAt - restartedAt);
+  record(`put after the election, ${build}`, putAt - electedAt);
+  record(`leaders, ${build}`, workAt - restartedAt);
+  return restarted;
+}
+
+/** The builds share the wait of the outage. All else runs for one after the other, and they take turns to go first. */
+async function measureOutage(): Promise<void> {
+  const builds = Object.entries(baseline === undefined ? { own: undefined } : { own: undefined, baseline });
+  for (let round = 0; round < rounds; round++, builds.reverse()) {
+    const clusters: FixedCluster[] = [];
+    for (const [build, library] of builds) clusters.push(await startFixedCluster(build, library));
+    for (const cluster of clusters) await recordHealthy(cluster);
+    for (const cluster of clusters) await recordFailover(cluster);
+    await Promise.all(clusters.map(killLeader));
+    const recoveries = clusters.map(({ client }) => ask<Recovery>(client, "recover"));
+    const cpuMs = ({ client, members }: FixedCluster): number =>
+      1_000 * (cpuSeconds(client.pid!) + cpuSeconds(members.find(isRunning)!.pid!));
+    const before = clusters.map(cpuMs);
+    await sleep(OUTAGE_MS);
+    for (const [i, cluster] of clusters.entries()) record(`outage CPU, ${cluster.build}`, cpuMs(cluster) - before[i]!);
+    for (const [i, cluster] of clusters.entries()) {
+      const restarted = await recordRecovery(cluster, recoveries[i]!);
+      await killAll([cluster.client, ...cluster.members, ...restarted]);
+    }
+  }
+  const pair = (name: string) => [`${name}, own`, `${name}, baseline`] as const;
+  compare("from the restart until all leaders work, this build / baseline", pair("leaders"), "ms", ["<=", 0.35]);
+  compare("until the first put, this build - baseline", pair("first put"), "ms later", ["<=", 300]);
+  compare("of that, until the election, which is random", pair("election"), "ms later");
+  compare("and after the election", pair("put after the election"), "ms later");
+  compare("CPU time without a quorum, this build / baseline", pair("outage CPU"), "ms");
+  compare("failover after a kill of the leader", pair("failover"), "ms", ["<=", 1.2]);
+  compare("healthy puts", pair("write"), "per s", [">=", 0.95]);
+  compare("healthy locks", pair("lock"), "per s", [">=", 0.95]);
+}
+
 const PARTS = {
   spares: measureSpares,
   standbys: measureStandbys,
@@ -586,6 +684,7 @@ const PARTS = {
   pod: measurePod,
   starts: measureStarts,
   limp: measureLimp,
+  outage: measureOutage,
 };
 const chosen = Object.entries(PARTS).filter(([name]) => name === (values.only ?? name));
 if (chosen.length === 0) throw new Error(`--only is one of ${Object.keys(PARTS).join(", ")}`);

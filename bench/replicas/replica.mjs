@@ -3,9 +3,11 @@
  * of main.ts. It is JavaScript, so that no compiler counts as its memory.
  */
 import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
 
 const { endpoints, library = "quorate", bootstraps, ...options } = JSON.parse(process.argv[2]);
-const { connect, Node, op, withLock } = await import(library);
+const { connect, Node, op, withLeadership, withLock } = await import(library);
 const node = endpoints === undefined ? await Node.open({ thread: true, ...options }) : undefined;
 if (bootstraps) await node.bootstrap();
 await node?.ready();
@@ -18,6 +20,25 @@ const fencedPut =
   (through, key) =>
   ({ isOwner }) =>
     through.txn().if(isOwner()).then(op.put(key, "1")).commit();
+
+/** The leaderships of `lead`: how many there are, how many have made their fenced write, and how many were lost. */
+const leaderships = { count: 0, working: 0, lost: 0 };
+
+/** Returns the Unix time in ms at which the condition became true. */
+async function when(condition) {
+  while (!condition()) await sleep(5);
+  return Date.now();
+}
+
+async function rateOf({ ms, callers }, call) {
+  const start = performance.now();
+  let calls = 0;
+  const loop = async (_, caller) => {
+    for (; performance.now() < start + ms; calls++) await call(calls, caller);
+  };
+  await Promise.all(Array.from({ length: callers }, loop));
+  return calls / ((performance.now() - start) / 1_000);
+}
 
 const commands = {
   status: () => ({
@@ -73,15 +94,32 @@ const commands = {
     return latencies;
   },
   /** Returns the puts per second. */
-  async write({ ms, callers }) {
-    const start = performance.now();
-    let puts = 0;
-    const loop = async () => {
-      for (; performance.now() < start + ms; puts++) await client.put(`key/${puts % 1_000}`, value);
+  write: (load) => rateOf(load, (puts) => client.put(`key/${puts % 1_000}`, value)),
+  /** Returns the locks per second. Each caller has its own name. */
+  lock: (load) => rateOf(load, (_, caller) => withLock(client, `locks/${caller}`, () => {})),
+  /** Returns once this process has all these leaderships. It campaigns again for those that it loses. */
+  lead({ count }) {
+    const work = async (leadership, name) => {
+      await fencedPut(client, `cursors/${name}`)(leadership);
+      leaderships.working += 1;
+      if (!leadership.signal.aborted) await once(leadership.signal, "abort");
+      leaderships.working -= 1;
+      leaderships.lost += 1;
     };
-    await Promise.all(Array.from({ length: callers }, loop));
-    return puts / ((performance.now() - start) / 1_000);
+    // Each lost leadership would print a warning.
+    process.removeAllListeners("warning");
+    leaderships.count = count;
+    for (let i = 0; i < count; i++) void withLeadership(client, `leaders/${i}`, (leadership) => work(leadership, i));
+    return when(() => leaderships.working === count);
   },
+  /** Returns the Unix times at which a put has succeeded, and then all leaders were working. */
+  async recover() {
+    while ((await client.put("key/0", value).catch(() => undefined)) === undefined) await sleep(50);
+    const putAt = Date.now();
+    const workAt = await when(() => leaderships.working === leaderships.count);
+    return { putAt, workAt, lost: leaderships.lost };
+  },
+  elected: () => when(() => node.leader !== undefined),
   async puts({ count, callers }) {
     let puts = 0;
     const loop = async () => {

@@ -307,6 +307,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
         failed: (channel) => this.#route.failed(channel),
         findAnother: () => this.#route.findAnother(),
         ended: () => this.#watches.delete(watch),
+        retries: this.#retries.queue,
         warnOnce: this.host.warnOnce,
         prefix,
         unreadEvents: this.#unreadEvents,

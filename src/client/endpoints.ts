@@ -49,6 +49,8 @@ const LEADERLESS_TRIES = 3;
  * for authentication, and the member is busy.
  */
 const AUTH_BACKOFF_MS = 250;
+/** While a connected member has no leader, an endpoint is not dialed for this long after a failed dial. */
+const DIAL_BACKOFF_MS = 500;
 /** How often a connected client refreshes the addresses of the members. */
 const MEMBER_REFRESH_MS = 60_000;
 /** Callers of `status`, `hashKv` and `snapshot` may name other endpoints. The client caches at most this many. */
@@ -63,6 +65,7 @@ class Target {
   /** The member that last responded at this endpoint. */
   memberId: MemberId | undefined;
   failedAt: number | undefined;
+  dialFailedAt = -Infinity;
   /** The member's last retryable authentication error. */
   authError: { readonly error: unknown; readonly until: number } | undefined;
   /** Runs while the member behind the channel knows no leader. */
@@ -238,7 +241,7 @@ export class Endpoints implements Route {
   }
 
   #connectAny(): Promise<[Target, ClientChannel]> {
-    const order = this.#order();
+    const order = this.#order().filter((target) => !this.#backsOff(target));
     const reasons: unknown[] = [];
     return new Promise((resolve, reject) => {
       let next = 0;
@@ -304,6 +307,15 @@ export class Endpoints implements Route {
     ];
   }
 
+  /**
+   * Without a quorum, each failed call would dial the dead members again. The connected member is never skipped, and serves
+   * the calls once the quorum is back.
+   */
+  #backsOff({ channel, dialFailedAt }: Target): boolean {
+    if (channel !== undefined || this.#options.clock.now() >= dialFailedAt + DIAL_BACKOFF_MS) return false;
+    return this.#ring.some((each) => each.channel !== undefined && each.channel.leader?.member === undefined);
+  }
+
   #failedRecently({ failedAt }: Target): boolean {
     return failedAt !== undefined && failedAt > this.#options.clock.now() - FAILURE_MEMORY_MS;
   }
@@ -323,7 +335,7 @@ export class Endpoints implements Route {
       },
       (error) => {
         target.dialing = undefined;
-        target.failedAt = clock.now();
+        target.failedAt = target.dialFailedAt = clock.now();
         if (isRetryableAuthError(error)) target.authError = { error, until: target.failedAt + AUTH_BACKOFF_MS };
         throw error;
       },

@@ -7,6 +7,7 @@ import { quoted } from "../base/printable.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import type { CallOptions, Channel } from "../protocol/channel.ts";
+import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
 import { type Admission, sizeOf } from "./admission.ts";
@@ -18,12 +19,15 @@ import {
   backoffMs,
   finalError,
   hasFallback,
+  isFinal,
   isUnsupported,
   isWrongMember,
+  mayLackLeader,
   mayRetry,
   nextStep,
   shouldFailOver,
 } from "./retry.ts";
+import { RetryQueue } from "./retry-queue.ts";
 import type { Route } from "./route.ts";
 
 /** If members are at their connection limit, a call fails after this time. Further retries would only add load. */
@@ -78,6 +82,8 @@ interface Attempts {
 }
 
 export class RetryLoop {
+  /** The client's watches use it too. */
+  readonly queue: RetryQueue;
   readonly #options: RetryLoopOptions;
   /** One callback for each call that waits for a connection or in backoff. It fails the call. */
   readonly #waits = new Set<(error: StoreError) => void>();
@@ -86,6 +92,7 @@ export class RetryLoop {
 
   constructor(options: RetryLoopOptions) {
     this.#options = options;
+    this.queue = new RetryQueue(options.clock);
   }
 
   /** Fails the calls that wait, and allows no more retries. */
@@ -117,11 +124,13 @@ export class RetryLoop {
           (await this.connect(request, deadline, signal, attempts.lastError));
         try {
           const response = await this.#attempt(call, attempts, channel);
+          this.#noteResult(request);
           this.#recordSuccess(call, attempts, response);
           return response;
         } catch (error) {
           const members = this.#options.route.size;
           this.#noteError(attempts, channel, error);
+          if (StoreError.is(error) && isFinal(error)) this.#noteResult(request);
           const isRetryable = this.#prepareRetry(request, attempts, error, members);
           if (!isRetryable) {
             if (!(await this.#findAnotherMember(call, error))) throw error;
@@ -131,7 +140,8 @@ export class RetryLoop {
           // No time is left for a retry. This error is more informative than `DEADLINE_EXCEEDED`.
           if (this.#options.clock.now() + delayMs >= deadline) throw error;
           attempts.lastError = error;
-          if (delayMs > 0) await this.backoff(request, delayMs, deadline, signal);
+          if (mayLackLeader(request, error)) await this.#waitForTurn(call, delayMs, error);
+          else if (delayMs > 0) await this.backoff(request, delayMs, deadline, signal);
           this.#options.listener?.notify({ kind: "retry", request: request.kind, attempts: attempts.count, error });
         }
       }
@@ -152,6 +162,22 @@ export class RetryLoop {
     if (trace !== undefined) Object.assign(trace, { endpoint: route.endpointOf(channel), attempts: count });
     const timeoutMs = Math.max(1, deadline - clock.now());
     return this.#options.attempt(channel, request, { timeoutMs, signal, operation, isForLock });
+  }
+
+  /** The result of a request that needs a leader shows that there is one. */
+  #noteResult(request: Request): void {
+    if (this.queue.isLimited && ruleOf(request, "needsLeader")) this.queue.release();
+  }
+
+  /** If the call times out first, throws the error of its last attempt, which is more informative. */
+  async #waitForTurn({ request, deadline, signal }: Call, delayMs: number, lastError: unknown): Promise<void> {
+    const turn = deferred<void>();
+    const place = this.queue.add(delayMs, turn.resolve);
+    try {
+      await this.#waitWithDeadline(request, turn.promise, deadline, signal, () => lastError);
+    } finally {
+      place.cancel();
+    }
   }
 
   #recordSuccess({ request, startedAt }: Call, { count }: Attempts, { result }: Response): void {
@@ -208,7 +234,9 @@ export class RetryLoop {
    */
   async #findAnotherMember({ request, deadline, signal }: Call, error: unknown): Promise<boolean> {
     if (this.#isClosed || !isWrongMember(error)) return false;
-    return this.#waitWithDeadline(request, this.#options.route.findAnother(), deadline, signal, error);
+    return this.#waitWithDeadline(request, this.#options.route.findAnother(), deadline, signal, () =>
+      deadlineError(error),
+    );
   }
 
   /**
@@ -232,13 +260,13 @@ export class RetryLoop {
         return result.clientId;
       };
       try {
-        await this.#waitWithDeadline(request, registrations.add(register), deadline, signal, last);
+        await this.#waitWithDeadline(request, registrations.add(register), deadline, signal, () => deadlineError(last));
       } catch (error) {
         last = error;
         // Retry: this call may still have time left after the registration has timed out. But an embedded member that
         // has stopped does not come back.
-        const isFinal = StoreError.is(error, this.#options.route.size > 0 ? "TOO_MANY_CONNECTIONS" : "STOPPED");
-        const isRetryable = (mayReconnect(error) && !isFinal) || mayRetry({ kind: "register" }, error, 0, 0);
+        const isPermanent = StoreError.is(error, this.#options.route.size > 0 ? "TOO_MANY_CONNECTIONS" : "STOPPED");
+        const isRetryable = (mayReconnect(error) && !isPermanent) || mayRetry({ kind: "register" }, error, 0, 0);
         if (this.#isClosed || signal?.aborted === true || !isRetryable) throw error;
         const delayMs = backoffMs(attempts, 1, this.#options.random.next());
         if (this.#options.clock.now() + delayMs >= deadline) throw error;
@@ -266,7 +294,7 @@ export class RetryLoop {
     for (let rounds = 1; ; rounds++) {
       try {
         const connecting = endpoint === undefined ? this.connectOnce(request) : this.#options.route.connectTo(endpoint);
-        return await this.#waitWithDeadline(request, connecting, deadline, signal, cause);
+        return await this.#waitWithDeadline(request, connecting, deadline, signal, () => deadlineError(cause));
       } catch (error) {
         if (this.#isClosed || !mayReconnect(error)) throw error;
         if (!isInformative(cause) || isInformative(error)) cause = error;
@@ -299,22 +327,22 @@ export class RetryLoop {
     const over = deferred<void>();
     const timer = this.#options.clock.after(ms, over.resolve);
     try {
-      await this.#waitWithDeadline(request, over.promise, deadline, signal, cause);
+      await this.#waitWithDeadline(request, over.promise, deadline, signal, () => deadlineError(cause));
     } finally {
       timer.cancel();
     }
   }
 
   /**
-   * Waits for a connection or a backoff, at most until the call's deadline. No attempt is in flight, so an error has
-   * the outcome "rejected".
+   * Waits for a connection or a backoff, at most until the call's deadline. No attempt is in flight, so the wait adds
+   * nothing to the outcome.
    */
   #waitWithDeadline<T>(
     request: Request,
     promise: Promise<T>,
     deadline: number,
     signal: Abortable | undefined,
-    cause?: unknown,
+    timeoutError: () => unknown,
   ): Promise<T> {
     return new Promise((resolve, reject) => {
       const size = sizeOf(request);
@@ -331,12 +359,12 @@ export class RetryLoop {
         timer.cancel();
         unsubscribe();
       };
-      const end = (error: StoreError): void => {
+      const end = (error: unknown): void => {
         done();
         reject(error);
       };
       const timer = this.#options.clock.after(Math.max(0, deadline - this.#options.clock.now()), () =>
-        end(deadlineError(cause)),
+        end(timeoutError()),
       );
       this.#waits.add(end);
       // The signal may have aborted since the last attempt.

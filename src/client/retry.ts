@@ -62,6 +62,12 @@ export function shouldFailOver(error: unknown): boolean {
   return MEMBER_FAILURES.has(error.code) || WRONG_MEMBER.has(error.code) || TRANSIENT.has(error.code);
 }
 
+/** Whether a member that has no leader would fail the request with this error. */
+export function mayLackLeader(request: Request, error: unknown): boolean {
+  if (!StoreError.is(error) || error.code === "LEADER_CHANGED") return false;
+  return TRANSIENT.has(error.code) && ruleOf(request, "needsLeader");
+}
+
 /**
  * Whether the request may be retried. `rejections` is the number of members that have rejected it (`isWrongMember`).
  * `members` is the number of members that the client can try, or 0 if it uses the embedded member.

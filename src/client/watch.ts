@@ -26,6 +26,7 @@ import {
 } from "./kv.ts";
 import { prefixed, strippedEvent } from "./prefix.ts";
 import { backoffMs, isWrongMember, shouldFailOver } from "./retry.ts";
+import type { RetryQueue } from "./retry-queue.ts";
 import type { UnreadAccount, UnreadEvents } from "./unread-events.ts";
 
 /** Options of `client.watch()`. */
@@ -119,6 +120,8 @@ export interface WatchHost {
   readonly failed: (channel: Channel) => void;
   readonly findAnother: () => Promise<boolean>;
   readonly ended: () => void;
+  /** Shared by the calls and watches of the client. */
+  readonly retries: RetryQueue;
   readonly warnOnce?: (message: string, kind: string) => void;
   /** The namespace prefix: added to the keys of the request, and stripped from the keys of events. */
   readonly prefix?: Uint8Array | undefined;
@@ -347,6 +350,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
 
   #receive(stream: WatchStream, response: WireWatchResponse, bytes: number): void {
     const { header, compactRevision } = response;
+    if (response.created) this.#host.retries.release();
     if (response.canceled) {
       stream.close();
       this.#canceled(canceledError(response));
@@ -464,7 +468,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     if (isWrongMember(error)) this.#rejectedBy.add(channel);
     if (shouldFailOver(error)) this.#host.failed(channel);
     if (mayResume(error, this.#rejectedBy.size, members)) {
-      this.#openLater(members);
+      this.#openLater(members, error.code === "NO_LEADER");
       return;
     }
     if (!isWrongMember(error)) {
@@ -483,11 +487,12 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     );
   }
 
-  #openLater(members: number): void {
-    const { clock, random } = this.#host;
-    this.#backoffTimer = clock.after(backoffMs(this.#attempts, members, random.next()), () =>
-      this.#reopenWhenDrained(),
-    );
+  /** With `lacksLeader`, the watch also waits for its turn among the retries of its client. */
+  #openLater(members: number, lacksLeader: boolean = false): void {
+    const { clock, random, retries } = this.#host;
+    const delayMs = backoffMs(this.#attempts, members, random.next());
+    const reopen = (): void => this.#reopenWhenDrained();
+    this.#backoffTimer = lacksLeader ? retries.add(delayMs, reopen) : clock.after(delayMs, reopen);
   }
 
   /**

@@ -12,6 +12,7 @@ import { clusterId, leaseId, logIndex, memberId, revision, term } from "../../sr
 import { Leases } from "../../src/client/lease.ts";
 import { Namespace } from "../../src/client/namespace.ts";
 import { OpenSessions } from "../../src/client/open-sessions.ts";
+import { RetryQueue } from "../../src/client/retry-queue.ts";
 import { Watch } from "../../src/client/watch.ts";
 import { ClientCallContext } from "../../src/concurrency/call-context.ts";
 import { Election } from "../../src/concurrency/election.ts";
@@ -485,7 +486,11 @@ class LiveProgram implements Live<ToProgram, View> {
         },
         request,
         watch: (key, options, prefix) =>
-          new Watch({ ...host, prefix, findAnother: async () => false, ended: () => {} }, key, options),
+          new Watch(
+            { ...host, prefix, retries: new RetryQueue(clock), findAnother: async () => false, ended: () => {} },
+            key,
+            options,
+          ),
         leases: () => leases,
       },
       "",

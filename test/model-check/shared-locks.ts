@@ -10,6 +10,7 @@ import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids
 import { Leases } from "../../src/client/lease.ts";
 import { Namespace } from "../../src/client/namespace.ts";
 import { OpenSessions } from "../../src/client/open-sessions.ts";
+import { RetryQueue } from "../../src/client/retry-queue.ts";
 import { Watch } from "../../src/client/watch.ts";
 import type { Holder } from "../../src/concurrency/holder.ts";
 import { acquireHolder } from "../../src/concurrency/lock.ts";
@@ -217,7 +218,11 @@ class LiveClient implements Live<ToClient, ClientState> {
         },
         request: this.#request,
         watch: (key, options, prefix) =>
-          new Watch({ ...watchHost, prefix, findAnother: async () => false, ended: () => {} }, key, options),
+          new Watch(
+            { ...watchHost, prefix, retries: new RetryQueue(clock), findAnother: async () => false, ended: () => {} },
+            key,
+            options,
+          ),
         leases: () => leases,
       },
       "",

@@ -732,13 +732,12 @@ class SocketSession {
   }
 
   #fail(call: number, error: unknown): void {
-    let named = new StoreError("INTERNAL", { outcome: "unknown" });
-    if (StoreError.is(error)) named = error;
-    else {
+    if (!StoreError.is(error)) {
       const stack = isError(error) ? error.stack : undefined;
       const { remote } = this.#connection;
       this.#service.log.error({ remote, error: String(error), stack }, "a request failed with an unexpected error");
     }
+    const named = StoreError.is(error) ? error : new StoreError("INTERNAL", { outcome: "unknown" });
     this.#send(FROM_SERVER.error, call, encodeError(named));
   }
 

@@ -16,6 +16,7 @@ import type {
   LeaseTimeToLiveResult,
   ResultOf,
 } from "../../protocol/responses.ts";
+import type { SoftState } from "../../raft/ready.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { LeaseExpirer, Primary } from "../background/lease-expiry.ts";
@@ -41,6 +42,8 @@ export class PrimaryLessorService implements RaftHostObserver {
   readonly #expirer: LeaseExpirer;
   /** Fails every pending wait when the member stops. */
   readonly #waits = new Set<(error: StoreError) => void>();
+  /** Wakes each request that waits for a leader. */
+  readonly #leaderless = new Set<() => void>();
   #stopped = false;
   /** The number of keep-alives that renewed a lease while this member was the leader. */
   renewed = 0;
@@ -55,6 +58,10 @@ export class PrimaryLessorService implements RaftHostObserver {
   stop(): void {
     this.#stopped = true;
     for (const end of [...this.#waits]) end(new StoreError("STOPPED"));
+  }
+
+  onRoleChange({ leader }: SoftState): void {
+    if (leader !== undefined) for (const wake of this.#leaderless) wake();
   }
 
   async keepAlive(
@@ -73,8 +80,8 @@ export class PrimaryLessorService implements RaftHostObserver {
   }
 
   /**
-   * Serves the request as the leader, or forwards it to the leader. While there is no leader, retries until the
-   * deadline.
+   * Serves the request as the leader, or forwards it to the leader. While there is no leader, waits for one until
+   * the deadline.
    */
   async handle<Q extends LeaderRequest>(
     request: Q,
@@ -91,12 +98,22 @@ export class PrimaryLessorService implements RaftHostObserver {
       } catch (error) {
         if (this.#stopped) throw new StoreError("STOPPED", { cause: error });
         if (!isRetryable(error)) throw error;
-        if (clock.now() + RETRY_MS >= deadline) {
+        if (clock.now() >= deadline - RETRY_MS) {
           throw StoreError.is(error, "NO_LEADER") ? error : new StoreError("TIMEOUT", { cause: error });
         }
       }
-      await this.#withDeadline(new Promise<void>(() => {}), clock.now() + RETRY_MS).catch(() => {});
+      await this.#backOff(deadline);
     }
+  }
+
+  /** Without a leader, a retry is useless. So this waits for one, but leaves the time for an error to reach the caller. */
+  async #backOff(deadline: number): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    const woken = deferred<void>();
+    const hasLeader = raftHost.soft.leader !== undefined;
+    if (!hasLeader) this.#leaderless.add(woken.resolve);
+    await this.#withDeadline(woken.promise, hasLeader ? clock.now() + RETRY_MS : deadline - RETRY_MS).catch(() => {});
+    this.#leaderless.delete(woken.resolve);
   }
 
   /** Serves the request as the leader. Throws `NOT_LEADER` if this member is not the leader. */

@@ -22,7 +22,27 @@ const unread = (id: string, what: string, edit: Edit, name: string, folder = "un
 const KV = sim(10, { ...PLAIN, faults: PARTED });
 const WATCHES = sim(8, { seconds: 20, workload: "watches", faults: ["kill", "partition", "compaction"] });
 
+/** Breaks a rule for the retries without a leader. */
+const turns = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `outage-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/client/retry-queue.test.ts", name },
+});
+
 export const CLIENT_MUTANTS: readonly Mutant[] = [
+  turns(
+    "no-release",
+    "calls wait for their turns although there is a leader again",
+    { in: "RetryLoop.#noteResult", find: "this.queue.isLimited", replace: "false" },
+    "after one success",
+  ),
+  turns(
+    "oldest-first",
+    "the turns go to calls that are about to time out",
+    { in: "RetryQueue.#takeTurns", find: "at(-1)", replace: "at(0)" },
+    "a call with time left",
+  ),
   {
     id: "c-retries-unknown-writes",
     catalogue: ["B43"],

@@ -3,6 +3,7 @@ import {
   LEASE,
   lockCase,
   type Mutant,
+  outage,
   PARTED,
   PERMISSIONS,
   PLAIN,
@@ -28,6 +29,12 @@ const WATCHES_SNAPSHOT = sim(10, {
 });
 
 export const SERVER_MUTANTS: readonly Mutant[] = [
+  outage(
+    "keep-alive-sleeps",
+    "a new leader does not wake the keep-alives that wait for one",
+    { in: "PrimaryLessorService.onRoleChange", find: "leader !== undefined", replace: "false" },
+    "keep-alives wait in their member",
+  ),
   {
     id: "p-read-without-proof",
     catalogue: ["B08"],

@@ -23,6 +23,30 @@ async function open() {
   };
 }
 
+test("keep-alives wait in their member for a leader, and do not poll", async () => {
+  const { stage, client, loseQuorum, restoreQuorum } = await open();
+  const { id } = await stage.settle(client.lease.grant(600));
+  loseQuorum();
+  await stage.world.runFor(5_000);
+  const server = stage.cluster.server(stage.cluster.names[0]!)!;
+  const channel = server.channel();
+  const eventsOfOneSecond = async (): Promise<number> => {
+    const before = stage.world.clock.events;
+    await stage.world.runFor(1_000);
+    return stage.world.clock.events - before;
+  };
+  const idle = await eventsOfOneSecond();
+  const keepAlive = () => channel.call({ kind: "leaseKeepAlive", id }, { timeoutMs: 7_000 });
+  const renewals = Promise.all(Array.from({ length: 200 }, keepAlive));
+  await stage.world.runFor(100);
+  expect(await eventsOfOneSecond()).toBeLessThan(idle + 200);
+  restoreQuorum();
+  while (server.leader().member === undefined) await stage.world.runFor(10);
+  const electedAt = stage.now;
+  for (const { result } of await stage.settle(renewals)) expect(result.ttl).toBe(600);
+  expect(stage.now - electedAt).toBeLessThan(200);
+});
+
 describe("the leases of locks", () => {
   /** Each lock has a holder and a waiter, and both lose their sessions. */
   async function loseLocks(locks: number) {

@@ -1,0 +1,112 @@
+/** How a client retries while its members have no leader (docs/internals/decisions/0086). */
+import { expect, test } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
+import { sleep } from "../../../src/platform/clock.ts";
+import type { Request } from "../../../src/protocol/requests.ts";
+import { defaultResponse, type Member, PUT, Script } from "./scripted.ts";
+
+const PATIENT = { timeoutMs: 60_000 };
+const times = <T>(length: number, make: () => T): T[] => Array.from({ length }, make);
+const isSerializable = (request: Request): boolean => request.kind === "range" && request.serializable === true;
+
+/** The first member has no leader, and the others are down. */
+async function leaderless(members: number = 1): Promise<{ script: Script; member: Member; elect: () => void }> {
+  const script = await Script.open(members);
+  const member = script.member(1);
+  for (const other of script.members.slice(1)) other.refusesConnections();
+  let hasLeader = false;
+  member.respond = async (request, { timeoutMs }) => {
+    if (isSerializable(request)) return defaultResponse(request);
+    await sleep(script.world.clock, Math.min(timeoutMs, 50));
+    if (timeoutMs < 50) throw new StoreError("TIMEOUT");
+    if (!hasLeader) throw new StoreError("NO_LEADER");
+    return defaultResponse(request);
+  };
+  return { script, member, elect: () => void (hasLeader = true) };
+}
+
+test("calls share 30 retries a second, although serializable reads succeed", async () => {
+  const { script, member } = await leaderless();
+  void Promise.allSettled(times(200, () => script.client.put("a", "1", PATIENT)));
+  await script.world.runFor(2_000);
+  member.calls.length = 0;
+  for (let i = 0; i < 50; i++) {
+    await script.settle(script.client.get("a", { serializable: true }));
+    await script.world.runFor(100);
+  }
+  const retries = member.calls.filter(({ request }) => request.kind === "put").length;
+  expect(retries).toBeGreaterThan(140);
+  expect(retries).toBeLessThanOrEqual(150);
+});
+
+test("after one success, no call waits for its turn", async () => {
+  const { script, elect } = await leaderless();
+  const puts = Promise.all(times(200, () => script.client.put("a", "1", PATIENT)));
+  await script.world.runFor(5_000);
+  elect();
+  const electedAt = script.world.clock.now();
+  await script.settle(puts);
+  // The longest backoff is 500 ms.
+  expect(script.world.clock.now() - electedAt).toBeLessThan(600);
+});
+
+test("a call with time left gets the turn, and not one that is about to time out", async () => {
+  const { script, member } = await leaderless();
+  for (let ms = 0; ms < 3_000; ms += 5) {
+    script.client.put("a", "1", { timeoutMs: 1_000 }).catch(() => {});
+    await script.world.runFor(5);
+  }
+  const retries = member.calls.slice(-200).filter(({ options }) => options.timeoutMs < 990);
+  expect(retries.length).toBeGreaterThan(10);
+  expect(Math.min(...retries.map(({ options }) => options.timeoutMs))).toBeGreaterThan(500);
+});
+
+test("a call that gets no turn fails with the error of its member", async () => {
+  const { script } = await leaderless();
+  const puts = times(200, () => script.caught(script.client.put("a", "1", { timeoutMs: 1_000 })));
+  expect(await script.settle(puts[100]!)).toMatchObject({ error: { code: "NO_LEADER" }, afterMs: 1_000 });
+  await script.settle(Promise.all(puts));
+});
+
+test("a few calls fail over without a wait", async () => {
+  const script = await Script.open(3);
+  for (const place of [1, 2]) script.member(place).rejects("NO_LEADER");
+  const startedAt = script.world.clock.now();
+  await script.settle(Promise.all(times(10, () => script.client.put("a", "1"))));
+  expect(script.world.clock.now()).toBe(startedAt);
+});
+
+test("watches share the retries too, until one is accepted", async () => {
+  const { script, member } = await leaderless();
+  const { clock } = script.world;
+  const created = { header: PUT.header, watchId: 0, created: true, canceled: false, fragment: false };
+  let [attempts, hasLeader] = [0, false];
+  member.watching = (receiver) => {
+    attempts += 1;
+    clock.defer(() => {
+      if (hasLeader) receiver.receive({ ...created, compactRevision: 0, cancelReason: "", events: [] }, 0);
+      else receiver.ended(new StoreError("NO_LEADER"));
+    });
+    return { request() {}, consumed() {}, close() {} };
+  };
+  const opened = Promise.all(times(200, () => script.client.watch("a").opened()));
+  await script.world.runFor(2_000);
+  attempts = 0;
+  await script.world.runFor(5_000);
+  expect(attempts).toBeLessThanOrEqual(150);
+  hasLeader = true;
+  const electedAt = clock.now();
+  await script.settle(opened);
+  expect(clock.now() - electedAt).toBeLessThan(600);
+});
+
+test("a dead endpoint is dialed at most twice a second, and is found when it is back", async () => {
+  const { script } = await leaderless(3);
+  const puts = Promise.all(times(200, () => script.client.put("a", "1", PATIENT)));
+  await script.world.runFor(5_000);
+  expect(script.member(2).dials).toBeLessThanOrEqual(10);
+  script.member(2).dialed = async () => {};
+  const backAt = script.world.clock.now();
+  await script.settle(puts);
+  expect(script.world.clock.now() - backAt).toBeLessThan(1_100);
+});
