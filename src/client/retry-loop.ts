@@ -7,7 +7,6 @@ import { quoted } from "../base/printable.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
 import type { CallOptions, Channel } from "../protocol/channel.ts";
-import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
 import { type Admission, sizeOf } from "./admission.ts";
@@ -17,6 +16,7 @@ import type { ClientOperation, Registrations } from "./exactly-once.ts";
 import type { ClientCallMetrics } from "./metrics.ts";
 import {
   backoffMs,
+  failsWithoutLeader,
   finalError,
   hasFallback,
   isFinal,
@@ -26,6 +26,7 @@ import {
   mayRetry,
   nextStep,
   shouldFailOver,
+  withoutWait,
 } from "./retry.ts";
 import { RetryQueue } from "./retry-queue.ts";
 import type { Route } from "./route.ts";
@@ -155,18 +156,19 @@ export class RetryLoop {
 
   #attempt<Q extends Request>(
     { request, deadline, signal, isForLock, trace }: Call<Q>,
-    { count, operation }: Attempts,
+    { count, operation, lastError }: Attempts,
     channel: Channel,
   ): Promise<Response<ResultOf<Q>>> {
     const { route, clock } = this.#options;
     if (trace !== undefined) Object.assign(trace, { endpoint: route.endpointOf(channel), attempts: count });
     const timeoutMs = Math.max(1, deadline - clock.now());
-    return this.#options.attempt(channel, request, { timeoutMs, signal, operation, isForLock });
+    const sent = mayLackLeader(request, lastError) ? withoutWait(request) : request;
+    return this.#options.attempt(channel, sent, { timeoutMs, signal, operation, isForLock });
   }
 
   /** The result of a request that needs a leader shows that there is one. */
   #noteResult(request: Request): void {
-    if (this.queue.isLimited && ruleOf(request, "needsLeader")) this.queue.release();
+    if (this.queue.isLimited && failsWithoutLeader(request)) this.queue.release();
   }
 
   /** If the call times out first, throws the error of its last attempt, which is more informative. */

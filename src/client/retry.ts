@@ -3,7 +3,7 @@
  * because the cluster deduplicates them. Other writes are retried only after the outcome "rejected".
  */
 import { type ErrorCode, StoreError } from "../base/errors.ts";
-import { ruleOf } from "../protocol/request-table.ts";
+import { isSerializableTxn, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
 
@@ -65,7 +65,17 @@ export function shouldFailOver(error: unknown): boolean {
 /** Whether a member that has no leader would fail the request with this error. */
 export function mayLackLeader(request: Request, error: unknown): boolean {
   if (!StoreError.is(error) || error.code === "LEADER_CHANGED") return false;
-  return TRANSIENT.has(error.code) && ruleOf(request, "needsLeader");
+  return TRANSIENT.has(error.code) && failsWithoutLeader(request);
+}
+
+/** A transaction of serializable reads prefers the leader, but needs none. */
+export function failsWithoutLeader(request: Request): boolean {
+  return ruleOf(request, "needsLeader") && !(request.kind === "txn" && isSerializableTxn(request));
+}
+
+/** A long poll would show only after seconds that there is a leader again. Its caller polls again anyway. */
+export function withoutWait<Q extends Request>(request: Q): Q {
+  return request.kind === "awaitTurn" ? { ...request, waitMs: 0 } : request;
 }
 
 /**

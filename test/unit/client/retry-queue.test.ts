@@ -1,9 +1,10 @@
 /** How a client retries while its members have no leader (docs/internals/decisions/0086). */
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { defaultResponse, type Member, PUT, Script } from "./scripted.ts";
+import { defaultResponse, type Member, PUT, responseOf, Script } from "./scripted.ts";
 
 const PATIENT = { timeoutMs: 60_000 };
 const times = <T>(length: number, make: () => T): T[] => Array.from({ length }, make);
@@ -39,6 +40,23 @@ test("calls share 30 retries a second, although serializable reads succeed", asy
   expect(retries).toBeLessThanOrEqual(150);
 });
 
+test("a transaction of serializable reads frees no retry", async () => {
+  const { script, member } = await leaderless();
+  const { respond } = member;
+  const result = { kind: "txn", revision: PUT.header.revision, succeeded: true, responses: [] } as const;
+  member.respond = async (request, options) =>
+    request.kind === "txn" ? responseOf(result) : respond(request, options);
+  void Promise.allSettled(times(200, () => script.client.put("a", "1", PATIENT)));
+  await script.world.runFor(2_000);
+  member.calls.length = 0;
+  const read = { kind: "range", key: Uint8Array.of(1), serializable: true } as const;
+  for (let i = 0; i < 10; i++) {
+    await script.settle(script.client.request({ kind: "txn", compare: [], success: [read], failure: [] }));
+    await script.world.runFor(100);
+  }
+  expect(member.calls.filter(({ request }) => request.kind === "put").length).toBeLessThanOrEqual(30);
+});
+
 test("after one success, no call waits for its turn", async () => {
   const { script, elect } = await leaderless();
   const puts = Promise.all(times(200, () => script.client.put("a", "1", PATIENT)));
@@ -48,6 +66,28 @@ test("after one success, no call waits for its turn", async () => {
   await script.settle(puts);
   // The longest backoff is 500 ms.
   expect(script.world.clock.now() - electedAt).toBeLessThan(600);
+});
+
+test("the long polls of waiting locks do not use up the turns once there is a leader", async () => {
+  const { script, member } = await leaderless();
+  const { clock } = script.world;
+  let hasLeader = false;
+  member.respond = async (request) => {
+    await sleep(clock, 50);
+    if (!hasLeader) throw new StoreError("NO_LEADER");
+    if (request.kind !== "awaitTurn") return defaultResponse(request);
+    await sleep(clock, request.waitMs);
+    return responseOf({ kind: "awaitTurn", revision: PUT.header.revision, state: "waiting" });
+  };
+  const poll = { kind: "awaitTurn", name: Uint8Array.of(97), lease: leaseId(1n), token: 1, waitMs: 5_000 } as const;
+  const polls = () => Promise.all(times(200, () => script.client.request(poll, PATIENT)));
+  const [older, put, newer] = [polls(), script.client.put("a", "1", PATIENT), polls()];
+  await script.world.runFor(2_000);
+  hasLeader = true;
+  const electedAt = clock.now();
+  await script.settle(put);
+  expect(clock.now() - electedAt).toBeLessThan(600);
+  await script.settle(Promise.all([older, newer]));
 });
 
 test("a call with time left gets the turn, and not one that is about to time out", async () => {
