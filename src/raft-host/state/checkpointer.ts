@@ -48,7 +48,7 @@ export interface CheckpointerOptions {
   readonly machine: StateMachine;
   /** The checkpoint from which the key index was loaded, if any. */
   readonly loaded: LoadedCheckpoint | undefined;
-  readonly pinned: Pick<PinnedSpace, "isOverLimit" | "add">;
+  readonly pinned: Pick<PinnedSpace, "isOverLimit" | "addScrub">;
   /** A removed member never starts again, and a failed one releases its directory. Neither writes a checkpoint. */
   readonly isOver: () => boolean;
   readonly onFailure: (error: unknown) => void;
@@ -199,11 +199,8 @@ export class Checkpointer {
         found === "different" || (found === "missing" && state.rewrites === rewrites && totals !== undefined);
     };
     let isEnded = false;
-    const removeReader = pinned.add({
-      kind: "optional",
-      end: () => {
-        isEnded = true;
-      },
+    const removeReader = pinned.addScrub(() => {
+      isEnded = true;
     });
     let sliceBytes = 0;
     const pause = async (): Promise<void> => {

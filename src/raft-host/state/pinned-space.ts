@@ -9,7 +9,7 @@
  * Each reader also keeps the tables that LevelDB has rewritten, with their live records. No count shows these. So it
  * watches the volume's free space too, and acts if the readers keep more than is free (decision 80):
  *
- *     less than the headroom is free  of several readers, the oldest client's snapshot or scrub ends. If only
+ *     less than the headroom is free  of several readers, the scrub or else the oldest client's snapshot ends. If only
  *                                     followers' snapshots and the backup are left, writes are rejected
  *     less than a quarter of it       all clients' snapshots and the scrub end, even a single one
  */
@@ -99,14 +99,22 @@ export class PinnedSpace {
   open(reader: Reader | undefined): StateSnapshot {
     const snapshot = this.#options.state().snapshot();
     if (reader === undefined) return snapshot;
-    const remove = this.add(reader);
+    const remove = this.#add(reader, "last");
     return { ...snapshot, close: () => snapshot.close().finally(remove) };
   }
 
-  /** Each call needs an object of its own. Call the result when the reader has released its tables. */
-  add(reader: Reader): () => void {
+  /**
+   * The scrub counts as the oldest reader, also when it begins again. Otherwise its retry would end a client's only
+   * snapshot. Call the result when it has released its tables.
+   */
+  addScrub(end: () => void): () => void {
+    return this.#add({ kind: "optional", end }, "first");
+  }
+
+  /** Each call needs an object of its own. */
+  #add(reader: Reader, place: "first" | "last"): () => void {
     const { clock, limits } = this.#options;
-    this.#readers = [...this.#readers, reader];
+    this.#readers = place === "first" ? [reader, ...this.#readers] : [...this.#readers, reader];
     if (limits.headroomBytes > 0) this.#timer ??= clock.every(WATCH_INTERVAL_MS, () => void this.#look());
     return () => this.#remove(reader);
   }

@@ -135,6 +135,17 @@ test("a single snapshot may take most of the headroom, and ends only then", asyn
   await untilFree(HEADROOM);
 });
 
+test("a scrub that begins again ends before an older snapshot, which may then use the headroom", async () => {
+  const { pinned, ended, optional, look } = await withRoomFor(1.3);
+  await optional("client");
+  const remove = pinned.addScrub(() => {
+    ended.push("scrub");
+    remove();
+  });
+  await look();
+  expect(ended).toEqual(["scrub"]);
+});
+
 test.each(["backup", "follower"] as const)("a single %s rejects no write, however little is free", async (kind) => {
   const { pinned, essential, look } = await withRoomFor(1.1);
   await essential(kind);
