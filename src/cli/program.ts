@@ -1,7 +1,7 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
 import { type Argument, type Command, Help } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
-import { fail } from "./exit.ts";
+import { failEmpty } from "./exit.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
 import { formatOf } from "./output/formats.ts";
 
@@ -50,18 +50,20 @@ function argumentTerm(argument: Argument): string {
 /** The placeholders of the values that are never empty. A key, a prefix or a password may be. */
 const NEVER_EMPTY = /[<[](url|peer-url|file|dir|moment|member)[>\]]$/;
 
-/** A shell passes an empty value for a variable that is not set. The command would take it for an address or a path. */
+/** The command would take an empty value for an address or a path. */
 function requireValues(command: Command): void {
   // A member that already runs with an empty `--data-dir` has its data in the working directory, and must start again.
   const runsMembers = ["server", "cluster"].includes(command.name());
-  const options = command.options.filter(({ flags }) => !(runsMembers && flags.endsWith("<dir>")));
+  const options = command.options
+    .filter(({ flags }) => !(runsMembers && flags.endsWith("<dir>")))
+    // Only a peer address needs the secret, so `recover` checks that itself.
+    .filter(({ long }) => !(command.name() === "recover" && long === "--secret-file"));
   const values = [
     ...command.registeredArguments.map((each, i) => [`the argument ${argumentTerm(each)}`, command.processedArgs[i]]),
     ...options.map((option) => [`the value of ${option.flags}`, command.getOptionValue(option.attributeName())]),
   ];
   for (const [what, value] of values) {
-    if (value !== "" || !NEVER_EMPTY.test(what)) continue;
-    fail("badArguments", `${what} is empty. If it comes from a variable, set that in the shell that runs this command`);
+    if (value === "" && NEVER_EMPTY.test(what)) failEmpty(what);
   }
 }
 

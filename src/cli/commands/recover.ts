@@ -3,7 +3,7 @@ import { messageOf, StoreError } from "../../base/errors.ts";
 import { restartAdvice } from "../../base/restart-advice.ts";
 import { explainStop } from "../../replica/recovery/interruptions.ts";
 import type { Recovery, RecoveryRequest } from "../../replica/status.ts";
-import { EXIT, fail } from "../exit.ts";
+import { EXIT, fail, failEmpty } from "../exit.ts";
 import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
 import { onShutdownSignal } from "../signals.ts";
 import { replicaAt } from "./bootstrap.ts";
@@ -79,7 +79,10 @@ async function recoverFor(
     import("../../platform/node/backup-url.ts"),
   ]);
   if (address === undefined) return (request) => recoverStopped(dataDir!, request);
-  if (!isBackupUrl(address)) return (await replicaAt(address, secretFile, tls)).recover;
+  if (!isBackupUrl(address)) {
+    if (secretFile === "") failEmpty("the value of --secret-file <file>");
+    return (await replicaAt(address, secretFile, tls)).recover;
+  }
   return (request, signal) => {
     if (process.stderr.isTTY) process.stderr.write("Waiting for a replica to answer in the backup target...\n");
     return recoverAt(address, request, signal);

@@ -382,3 +382,12 @@ test("`version` prints the quorate and API versions", async () => {
     stdout: expect.stringMatching(/^quorate version: \d+\.\d+\.\d+\+[\w.]+\nAPI version: /),
   });
 });
+
+test("`recover` needs no secret file with a backup URL, so an empty one is an error only with a peer address", async () => {
+  const recover = async (address: string): Promise<unknown> => {
+    const words = ["recover", address, "--secret-file", ""];
+    return (await buildProgram(words)).parseAsync(words, { from: "user" });
+  };
+  await expect(recover(`file:${temporaryDir()}`)).rejects.toThrow("the backup target is empty");
+  await expect(recover("127.0.0.1:1")).rejects.toThrow("--secret-file <file> is empty");
+});
