@@ -497,10 +497,12 @@ describe("keep-alive", () => {
   test("fails when the member stops", async () => {
     const rig = new Rig();
     rig.soft = { role: "follower", term: term(2), leader: undefined };
-    const ended = rig.caught(rig.service.handle({ kind: "leaseKeepAlive", id: ID }, 100_000));
+    const waiting = rig.service.handle({ kind: "leaseKeepAlive", id: ID }, 100_000);
     await rig.run(100);
+    const stoppedAt = rig.world.clock.now();
     rig.service.stop();
-    expect(await ended).toMatchObject({ code: "STOPPED", outcome: "rejected" });
+    expect(await rig.caught(waiting)).toMatchObject({ code: "STOPPED", outcome: "rejected" });
+    expect(rig.world.clock.now()).toBe(stoppedAt);
   });
 });
 
