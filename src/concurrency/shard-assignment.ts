@@ -11,7 +11,7 @@ const VERSION = 1;
 /** One replica may have to hold all shards, and each takes about 31 KiB. */
 export const SHARDS_MAX = 4_096;
 /** The names as JSON. Each change writes the whole list, and each replica keeps the lists of all. */
-export const SHARD_LIST_BYTES_MAX: number = 256 << 10;
+const SHARD_LIST_BYTES_MAX = 256 << 10;
 export const REPLICA_ID_BYTES = 8;
 
 const LIST = schema<Iterable<string>>("an iterable of strings", (value) => isObject(value) && Symbol.iterator in value);
