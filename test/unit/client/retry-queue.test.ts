@@ -43,7 +43,7 @@ test("calls share 30 retries a second, although serializable reads succeed", asy
 test("a transaction of serializable reads frees no retry", async () => {
   const { script, member } = await leaderless();
   const { respond } = member;
-  const result = { kind: "txn", revision: PUT.header.revision, succeeded: true, responses: [] } as const;
+  const result = { kind: "txn", revision: PUT.header.revision, succeeded: true, results: [] } as const;
   member.respond = async (request, options) =>
     request.kind === "txn" ? responseOf(result) : respond(request, options);
   void Promise.allSettled(times(200, () => script.client.put("a", "1", PATIENT)));
