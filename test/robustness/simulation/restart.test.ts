@@ -592,13 +592,27 @@ describe("a stop of all replicas", () => {
     expect(await rig.get("a")).toBe("1");
   });
 
-  test("of a list, one after the other, says so although the last has no quorum", async () => {
+  /** The last one has no quorum, so it cannot seal. */
+  async function stopListInTurn(fault: "down" | undefined) {
     const rig = await started(51, THREE, () => ({ peers: listOf(THREE), backup: { intervalMs: 60_000 } }));
+    const { revision } = await rig.world.settle(rig.replicas.get("a").client.put("last", "1"));
+    rig.world.backupTarget.fault = fault;
     for (const host of THREE) {
       await rig.close(host);
       await rig.world.runFor(3_000);
     }
+    return { rig, revision };
+  }
+
+  test("of a list, one after the other, says so although the last has no quorum", async () => {
+    const { rig } = await stopListInTurn("down");
     expect(rig.replicas.failures).toEqual([expect.stringMatching(/^c: BACKUP_INCOMPLETE/)]);
+  });
+
+  test("of a list, one after the other, uploads the last write if the target works", async () => {
+    const { rig, revision } = await stopListInTurn(undefined);
+    expect(rig.replicas.failures).toEqual([]);
+    expect(Math.max(...backupsOf(rig).map((backup) => backup.revision))).toBe(revision);
   });
 
   test.each(["down", "hanging", "full"] as const)(
