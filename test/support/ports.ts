@@ -22,7 +22,7 @@ export async function freeBlock(length: number): Promise<number> {
   for (let tried = 0, port = first; tried < HIGHEST - LOWEST; tried++, port++) {
     if (port === HIGHEST) first = port = LOWEST;
     if (!(await reserve(port)) || !(await isFree(port, "127.0.0.1"))) first = port + 1;
-    else if (port === first + length - 1) return first;
+    else if (port >= first + length - 1) return first;
   }
   throw new Error(`found no ${length} consecutive free ports on 127.0.0.1`);
 }
