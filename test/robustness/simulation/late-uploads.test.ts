@@ -181,8 +181,12 @@ describe("a leader that loses its quorum", () => {
   test("and closes: a stop waits for the late object", async () => {
     const rig = await settled(7, withList);
     rig.world.backupTarget.latencyMs = 200;
-    const { leader, revision } = await loseQuorum(rig);
+    const [leader, followers] = [rig.replicas.leader!, followersOf(rig)];
+    const { revision } = (await rig.put(leader, "last")).header;
+    // No partition: until its connections time out, the leader would wait for its followers anyway.
+    for (const host of followers) rig.replicas.kill(host, "process");
     await rig.until(() => rig.replicas.leader === undefined, STEP_DOWN_MS);
+    expect(isUploaded(rig, revision)).toBe(false);
     await rig.close(leader);
     expect(isUploaded(rig, revision)).toBe(true);
   });
