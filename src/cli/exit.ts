@@ -79,7 +79,7 @@ export function withRunnableCommands(text: string): string {
 
 /** Hints for errors whose message does not say what to do. */
 const HINTS: Partial<Record<string, string>> = {
-  UNAVAILABLE: `an embedded member listens only with the option \`listenClientUrl\`. If the member is down, restart it in the directory where it ran, because its data is there, or set --endpoints to other members. With the autopilot, a spare or a waiting replica does not listen: try another replica, and read \`node.status.reason\`. ${restartAdvice()}. If the disks of most of its voters are lost, \`quorate recover\` restores the store`,
+  UNAVAILABLE: `an embedded member listens only with the option \`listenClientUrl\`. If the member is down, restart it in the directory where it ran, because its data is there, or set --endpoints to other members. With the autopilot, a spare or a waiting replica does not listen: try another replica, and read \`node.status.reason\`. ${restartAdvice(isInPod())}. If the disks of most of its voters are lost, \`quorate recover\` restores the store`,
   ADDRESS_IN_USE:
     "stop the process that listens there, or choose other ports (`quorate cluster --base-port N`, `quorate server --listen-client-urls URL`; 0 picks free ports)",
   NO_SPACE:

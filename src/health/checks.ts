@@ -4,7 +4,7 @@
  * names and descriptions, and a test compares them with the table.
  */
 import { formatId } from "../base/ids.ts";
-import { restartAdvice } from "../base/restart-advice.ts";
+import { restartAdvice, STATEFULSET_ADVICE } from "../base/restart-advice.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback, isLoopbackUrl } from "../transport/address.ts";
 import { autopilotOf } from "./autopilot.ts";
@@ -92,6 +92,8 @@ export interface HealthCheck {
   readonly autopilotAction?: string;
   /** Replaces `action` on Kubernetes. */
   readonly podAction?: string;
+  /** Precedes the action on Kubernetes. */
+  readonly podNote?: string;
   /** Follows `action`, except in the alert. */
   readonly note?: string;
   /** The metrics do not show this issue, so it has no alert. */
@@ -140,14 +142,16 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "no member of {cluster} responds",
     action: "Start the members. If they are running, check the network and their certificates.",
     note: `An embedded member has a client port only with the option \`listenClientUrl\`. With the autopilot, a spare or a waiting replica has none. So try another replica, and read \`node.status.reason\`, which says why a replica waits. ${restartAdvice()}. If the disks of most of its voters are lost, \`quorate recover\` restores the store.`,
+    podNote: `${STATEFULSET_ADVICE}.`,
     find: ({ responding }) => once(responding.length === 0, START),
   },
   NoLeader: {
     severity: "critical",
     limit: 0,
     text: "{cluster} has no leader, so writes are unavailable",
-    action: `A quorum of members must be running and able to reach each other. ${restartAdvice("the missing members")}. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss`,
-    autopilotAction: `A spare cannot replace a voter without a quorum. ${restartAdvice("the missing voters")}. If the disks are lost, see docs/operations/backup-and-restore.md`,
+    action: `A quorum of members must be running and able to reach each other. ${restartAdvice(false, "the missing members")}. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss`,
+    autopilotAction: `A spare cannot replace a voter without a quorum. ${restartAdvice(false, "the missing voters")}. If the disks are lost, see docs/operations/backup-and-restore.md`,
+    podNote: `${STATEFULSET_ADVICE}.`,
     find: ({ all, responding, running }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
@@ -518,7 +522,7 @@ export function checkHealth(
   const isLocal = hosts.length > 0 && hosts.every(isLoopback);
   const hasAutopilot = autopilotOf(members) !== undefined;
   return (Object.entries(HEALTH_CHECKS) as [HealthCheckId, HealthCheck][]).flatMap(
-    ([id, { severity, limit, text, action, autopilotAction, podAction, note, find }]) =>
+    ([id, { severity, limit, text, action, autopilotAction, podAction, podNote, note, find }]) =>
       find({ all: members, responding, running, revision }, limit).map((found) => {
         const { member, placeholders = {} } = found;
         const isAutomatic = hasAutopilot && autopilotAction !== undefined;
@@ -533,7 +537,7 @@ export function checkHealth(
           id,
           severity,
           member: name,
-          action: [isAutomatic ? autopilotAction : ownAction, note].join(" ").trimEnd(),
+          action: [isInPod ? podNote : undefined, isAutomatic ? autopilotAction : ownAction, note].join(" ").trim(),
           command: isLocal ? withOwnCommand(complete, responding) : complete,
           on: runOnMember === true && !isLocal ? name : undefined,
           text: text.replace(/\{(\w+)\}/g, (_, place: string) => names[place] ?? ""),

@@ -32,6 +32,7 @@ export interface EmptyReplica {
   readonly authority: Authority;
   /** What an operator should do, in words. */
   readonly advice: Readonly<Record<"bootstrap" | "recover", string>>;
+  readonly isInPod?: boolean | undefined;
   /** Why the search may have missed a cluster. The replica then does not suggest the command. */
   readonly obstacle?: string | undefined;
   /** An `objectionTo` replicas that may be gone by now. The replica then does not suggest the command either. */
@@ -93,7 +94,7 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
   const member = peers.find(({ view }) => view !== undefined);
   const waitForMember = (objection: string): StartupStep => {
     const mayBeLost = periodsSearched > 0 && member === undefined && !peers.some(({ isFounding }) => isFounding);
-    const remedy = mayBeLost ? `. ${restartAdvice()}. If its voters are lost, ${advice.recover}` : "";
+    const remedy = mayBeLost ? `. ${restartAdvice(self.isInPod)}. If its voters are lost, ${advice.recover}` : "";
     return wait(`${objection}: waiting for a member of that cluster${remedy}`);
   };
   if (member?.hasOnlyDialledIn === true) {

@@ -45,6 +45,8 @@ export interface Config {
     readonly save: (clientUrl: string | undefined) => string | undefined;
     readonly restore: string;
   };
+  /** Only the advice depends on it. */
+  readonly isInPod?: boolean | undefined;
   readonly drawId: () => MemberId;
 }
 

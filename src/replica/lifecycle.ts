@@ -696,6 +696,7 @@ function configOf(
     hasBackup: backup !== undefined,
     backupIntervalMs: backup?.intervalMs ?? BACKUP_DEFAULTS.intervalMs,
     advice: adviceOf(world, name, peerUrl, Boolean(secret)),
+    isInPod: world.isInPod,
     drawId: () => memberId(randomId(random)),
   };
 }

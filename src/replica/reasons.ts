@@ -171,10 +171,10 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   if (!mayHaveLeader(value)) {
     const reachesSeal = value.backups.some((each) => each.isSealed && each.generation === newestGeneration(value));
     const which = reachesSeal ? "that has stopped cleanly" : "whose last backup is corrupt or incomplete";
-    const advice = advises ? `. ${restartAdvice()}. If none starts the cluster, ${remedy}` : "";
+    const advice = advises ? `. ${restartAdvice(config.isInPod)}. If none starts the cluster, ${remedy}` : "";
     return `${text} ${which}: ${WAITING_FOR_FOUNDER}${advice}`;
   }
-  if (advises) return `${unclean}. ${restartAdvice()}. If its voters are lost, ${remedy}`;
+  if (advises) return `${unclean}. ${restartAdvice(config.isInPod)}. If its voters are lost, ${remedy}`;
   // On a slow machine, finding a healthy cluster takes a while. Without a peer port, there is none to find.
   return config.peerUrl === undefined ? unclean : `${text}: looking for its members`;
 }
@@ -186,7 +186,7 @@ function adviceOf(facts: ReplicaFacts, search: Search, missing?: string): string
   const advises = periodsSearched(search, facts) > 0 && !seesFounder(facts);
   if (!advises) return "";
   if (hasNothingToRecover(facts)) return `, and ${NO_USABLE_BACKUP}. ${NEEDS_DATA}`;
-  return `. ${restartAdvice(missing)}. If their data is lost, ${recoveryAdvice(facts)}`;
+  return `. ${restartAdvice(facts.config.isInPod, missing)}. If their data is lost, ${recoveryAdvice(facts)}`;
 }
 
 /** `recover` then refuses, because an empty start could hide a loss. */

@@ -153,6 +153,7 @@ export function startupOf(facts: ReplicaFacts, search: Search): [EmptyReplica, r
     name: config.name,
     authority: config.authority,
     advice: config.advice,
+    isInPod: config.isInPod,
     obstacle: search.failure ?? (search.isComplete ? undefined : "looking for the other replicas"),
     earlierObjection: search.earlierObjection,
     periodsSearched: periodsSearched(search, facts),

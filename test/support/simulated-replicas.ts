@@ -60,6 +60,8 @@ export class SimulatedReplicas {
   allSnapshotUploads = 0;
   /** Each upload of a snapshot first makes no progress for this long, as one large request does on a slow link. */
   snapshotDelayMs = 0;
+  /** Whether the replicas that start from now on run on Kubernetes. */
+  isInPod = false;
   #starts = 0;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
@@ -77,7 +79,7 @@ export class SimulatedReplicas {
 
   /** Starts a replica on this host. Resolves when it listens, which takes virtual time. */
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
-    const process = this.world.host(host).boot(this.#log(host));
+    const process = { ...this.world.host(host).boot(this.#log(host)), isInPod: this.isInPod };
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
     const target = all.backup?.target ?? this.#targetOf(host, process.clock);
     const own = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };

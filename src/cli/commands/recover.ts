@@ -1,6 +1,7 @@
 /** `quorate recover`: makes the replicas found the next generation of their cluster, after a quorum loss or a mistake. */
 import { messageOf, StoreError } from "../../base/errors.ts";
 import { restartAdvice } from "../../base/restart-advice.ts";
+import { isInPod } from "../../platform/node/pod.ts";
 import { explainStop } from "../../replica/recovery/interruptions.ts";
 import type { Recovery, RecoveryRequest } from "../../replica/status.ts";
 import { EXIT, fail, failEmpty } from "../exit.ts";
@@ -61,7 +62,7 @@ export function registerRecover(program: QuorateCommand): void {
       const recovery = await untilInterrupted(recover, { ...request, dryRun });
       if (format === "json" && to !== undefined && !asks) process.stderr.write(`${USERS_GO_BACK}\n`);
       if (dryRun && to === undefined && recovery.mayLose !== undefined) {
-        process.stderr.write(`${restartAdvice()}. Recover only if their data is lost\n`);
+        process.stderr.write(`${restartAdvice(isInPod())}. Recover only if their data is lost\n`);
       }
       const plan = asks ? [] : planOf(recovery, to !== undefined);
       const lines = [...plan, ...(dryRun ? ["Nothing was changed"] : resultOf(recovery))];

@@ -32,6 +32,10 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   await expect.poll(() => a!.isReady, { timeout: 60_000 }).toBe(false);
   const dryRun = await recover(1, "--dry-run");
   expect(dryRun.stderr).toMatch(/^First run the old replicas again on their disks.*Recover only if/);
+  const env = { KUBERNETES_SERVICE_HOST: "10.96.0.1" };
+  const inPod = (...args: string[]) => quorate(args, { env });
+  expect((await inPod("recover", `127.0.0.1:${port + 1}`, "--dry-run")).stderr).toMatch(/StatefulSet.*Recover only if/);
+  expect((await inPod("get", "key", "--endpoints", `127.0.0.1:${port + 2}`)).stderr).toMatch(/StatefulSet.*recover/);
   expect(dryRun.stdout).toMatch(
     /^source: replica a, at revision 2, \d+ s old\nmay be lost: writes that had not reached a\nNothing was changed\n$/,
   );

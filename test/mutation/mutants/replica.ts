@@ -343,6 +343,13 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     { in: "adviceOf", find: "periodsSearched(search, facts) > 0", replace: "true" },
     "suggests a restore",
   ),
+  pilot(
+    "no-statefulset-advice",
+    "a replica in a pod advises a recovery, but not to run the pods that an autoscaler has removed",
+    { in: "configOf", find: "world.isInPod", replace: "false" },
+    "advises minReplicas",
+    "statefulset",
+  ),
   churn(
     "two-clusters",
     "every replica that finds no member bootstraps",

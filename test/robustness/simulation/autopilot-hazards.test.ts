@@ -119,6 +119,9 @@ describe("hazard 2: a rollback starts the founders with empty disks", () => {
       kind: "wait",
       reason: `${reason}. ${restartAdvice()}. If its voters are lost, recover`,
     });
+    expect(startupStep({ ...self, isInPod: true }, [b])).toMatchObject({
+      reason: expect.stringMatching(/StatefulSet.*If its voters are lost, recover$/),
+    });
   });
 
   test("the command bootstraps nothing beside a replica that knows a cluster", async () => {

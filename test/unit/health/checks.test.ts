@@ -322,6 +322,13 @@ test("in a pod, no advice needs systemd or deletes a pod", () => {
   });
 });
 
+test.for(["ClusterDown", "NoLeader"] as const)("only in a pod, %s advises minReplicas before a recovery", (id) => {
+  const actionOf = (isInPod: boolean) =>
+    checkHealth(CASES[id][0], ["127.0.0.1"], [], [], isInPod).find((issue) => issue.id === id)!.action;
+  expect(actionOf(true)).toMatch(/StatefulSet must run .*`minReplicas`.*recover/);
+  expect(actionOf(false)).not.toContain("StatefulSet");
+});
+
 test("the way that loses nothing comes before each advice to recover", () => {
   const actions = Object.values(HEALTH_CHECKS).flatMap(({ action, autopilotAction, note }) => [
     action,
