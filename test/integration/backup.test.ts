@@ -19,7 +19,7 @@ import {
   withLock,
 } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
-import { fileTarget } from "../../src/platform/node/file-target.ts";
+import { fileTarget } from "../../src/platform/node/targets/file.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";

@@ -3,8 +3,8 @@ import { fileURLToPath } from "node:url";
 import { badConfig } from "../../base/errors.ts";
 import type { BackupTarget } from "../backup-target.ts";
 import { NodeClock } from "./clock.ts";
-import { fileTarget } from "./file-target.ts";
-import { s3Target } from "./s3-target.ts";
+import { fileTarget } from "./targets/file.ts";
+import { s3Target } from "./targets/s3.ts";
 
 export const isBackupUrl = (text: string): boolean => /^(s3|file):/.test(text);
 

@@ -9,7 +9,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { messageOf } from "../../../src/base/errors.ts";
 import { recoverAt } from "../../../src/embed/replica-commands.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
-import { fileTarget } from "../../../src/platform/node/file-target.ts";
+import { fileTarget } from "../../../src/platform/node/targets/file.ts";
 import { temporaryDir } from "../../support/directory.ts";
 
 const { signal } = new AbortController();

@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { s3Target } from "../../../src/platform/node/s3-target.ts";
+import { s3Target } from "../../../src/platform/node/targets/s3.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import { temporaryDir } from "../../support/directory.ts";
 

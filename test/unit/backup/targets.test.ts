@@ -10,7 +10,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
-import { fileTarget } from "../../../src/platform/node/file-target.ts";
+import { fileTarget } from "../../../src/platform/node/targets/file.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { exposedPaths, temporaryDir } from "../../support/directory.ts";
 import { mountTables } from "../../support/mount-tables.ts";

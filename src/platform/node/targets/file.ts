@@ -3,10 +3,10 @@ import { randomUUID } from "node:crypto";
 import type { Dir } from "node:fs";
 import { type FileHandle, link, mkdir, open, opendir, readdir, rm, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
-import { StoreError } from "../../base/errors.ts";
-import type { BackupTarget } from "../backup-target.ts";
-import { syncDirectory, writeFileAtomically } from "./files.ts";
-import { type MountTables, whyNotMounted } from "./mounts.ts";
+import { StoreError } from "../../../base/errors.ts";
+import type { BackupTarget } from "../../backup-target.ts";
+import { syncDirectory, writeFileAtomically } from "../files.ts";
+import { type MountTables, whyNotMounted } from "../mounts.ts";
 
 /** A killed process leaves the file that it was writing. No upload pauses for this long. */
 const ABANDONED_MS = 3_600_000;
