@@ -510,7 +510,9 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
     trace: RequestTrace | undefined,
   ): Promise<Response<ResultOf<Q>>> {
     const deadline = startedAt + timeoutMs;
-    const registrations = ruleOf(request, "changes") === "store" ? this.#registrations : undefined;
+    const isWrite = ruleOf(request, "changes") === "store";
+    if (isWrite) this.host.sessions.notifyOfWrite();
+    const registrations = isWrite ? this.#registrations : undefined;
     const admission = this.#queueOf(request, priority);
     let entered = admission?.enter(sizeOf(request)) ?? true;
     // Lock calls have a budget of their own.

@@ -47,6 +47,7 @@ export class OpenSessions {
   readonly #warn: (message: string) => void;
   readonly #open = new LinkedList<OpenSession>();
   readonly #jobs = new LinkedList<Job>();
+  readonly #writeCallbacks = new LinkedList<() => void>();
   /** Set while `close` waits for jobs. */
   #jobsOver: Deferred<void> | undefined;
   #closing: Promise<unknown> | undefined;
@@ -79,6 +80,20 @@ export class OpenSessions {
       this.#jobsOver?.resolve();
       this.onJobs?.();
     };
+  }
+
+  /** Runs `callback` when the client begins its next write. Returns a function that removes the callback. */
+  onNextWrite(callback: () => void): () => void {
+    return this.#writeCallbacks.add(callback);
+  }
+
+  /** The client calls this for each write. */
+  notifyOfWrite(): void {
+    if (this.#writeCallbacks.isEmpty) return;
+    // A callback may write too. Without the copy, the stack would grow with each one.
+    const callbacks: (() => void)[] = [];
+    this.#writeCallbacks.drain((callback) => callbacks.push(callback));
+    for (const callback of callbacks) callback();
   }
 
   /** A call has ended before its keys were deleted. `cleanup` must have a timeout, and never reject. */

@@ -119,6 +119,7 @@ export async function initializeOnce(
       if (state === "lost" || lock.isLost) continue;
       // `fn` would see an aborted signal. If it then returned, a job that has done nothing would count as finished.
       if (client.host.sessions.isClosing) throw closing();
+      lock.whyNoCommit = "initializeOnce needs its lock to record the run: use isOwner(), not commitAndRelease";
       await fn(lock);
       // The caller's timeout and signal limit only the wait. They must not cancel the write of the marker, or the
       // finished job would run again.

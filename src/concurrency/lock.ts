@@ -1,13 +1,16 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
+import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
+import { printable } from "../base/printable.ts";
 import { check, type Fields, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { fenceIn } from "../client/fence.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
+import { type Op, op, type TxnResponse } from "../client/txn.ts";
 import { createdAt, nameOf, type QueueKind } from "../lock-queue/queue.ts";
 import type { CallContext, ContextOptions } from "../lock-queue/retry.ts";
 import { beginsLikeMark, queueValueOf } from "../lock-queue/sharing.ts";
@@ -22,7 +25,7 @@ import {
   type WaitOptions,
 } from "./call-context.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
-import { acquireOnOwnLease, type OwnLeaseHolder, type OwnLeaseRequest } from "./own-lease.ts";
+import { acquireOnOwnLease, type CommitOutcome, type OwnLeaseHolder, type OwnLeaseRequest } from "./own-lease.ts";
 import { closing, type Session } from "./session.ts";
 
 /**
@@ -117,6 +120,12 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * @internal
    */
   isReleased: boolean = false;
+  /**
+   * If set, `commitAndRelease` throws `INVALID_REQUEST` with this text.
+   *
+   * @internal
+   */
+  whyNoCommit: string | undefined;
   readonly #holder: OwnLeaseHolder;
   readonly #callerSignal: AbortSignal | undefined;
   readonly #hasNameArray: boolean;
@@ -205,11 +214,64 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * @internal
    */
   releaseInTime(): Promise<boolean> {
-    const [signal, releasing] = [this.#callerSignal, this.release()];
+    return this.#awaitRelease(this.release());
+  }
+
+  #awaitRelease(releasing: Promise<boolean>): Promise<boolean> {
+    const signal = this.#callerSignal;
     if (signal === undefined) return releasing;
     return awaitCleanup(this.session.client.host, Promise.allSettled([releasing]), signal).then((settled) =>
       settled === undefined && signal.aborted ? !this.isLost : releasing,
     );
+  }
+
+  /**
+   * See `LockHandle.commitAndRelease`.
+   *
+   * @internal
+   */
+  protected async commit(ops: readonly Op[]): Promise<Committed<readonly Op[]>> {
+    // This may abort the signal, whose listeners may release the lock. So it comes first.
+    const { isHeld, ended } = this.#holder;
+    if (this.#isGivenUp) throw malformedRequest("commitAndRelease needs a lock that is not released yet");
+    // `close()` of the client must wait for the commit, also if no function runs under the lock.
+    this.startJob();
+    const outcome = deferred<CommitOutcome>();
+    this.#holder.delayRelease(outcome.promise);
+    const releasing = this.release();
+    try {
+      const response = isHeld ? await this.#commitIfOwner(ops) : undefined;
+      outcome.resolve(response === undefined ? "lost" : "committed");
+      if (response !== undefined) return response;
+      if (isHeld) this.#holder.deleted();
+    } catch (error) {
+      outcome.resolve(StoreError.is(error) && error.outcome !== "rejected" ? "unknown" : "rejected");
+      // The evicted result may have said that the lock was lost.
+      throw StoreError.is(error, "RESULT_EVICTED") ? forCaller(error, "unknown") : error;
+    } finally {
+      // The caller needs the outcome of its write. A failed release goes on in the background.
+      await this.#awaitRelease(releasing).catch(() => {});
+    }
+    throw new StoreError("SESSION_LOST", {
+      message: "quorate: the lock was lost, so nothing was written: another process may have taken over",
+      details: { leaseId: this.session.lease },
+      cause: isHeld ? undefined : ended.reason,
+    });
+  }
+
+  /**
+   * Applies `ops`, and deletes the keys of the lock. Returns `undefined` if a key is gone. An earlier attempt cannot be
+   * the reason: the client retries a write only if it was rejected, or if the cluster deduplicates it.
+   */
+  async #commitIfOwner(ops: readonly Op[]): Promise<Committed<readonly Op[]> | undefined> {
+    if (this.whyNoCommit !== undefined) throw malformedRequest(this.whyNoCommit);
+    const keys = this.#holder.queueKeys.map(({ key }) => key);
+    const response = await this.session.client
+      .txn()
+      .if(keys.map((key) => createdAt(key, this.token)))
+      .then(...ops, ...keys.map((key) => op.delete(key)))
+      .commit();
+    return response.succeeded ? printable({ ...response, results: response.results.slice(0, ops.length) }) : undefined;
   }
 
   /** Like `release`, but never rejects. Once the `signal` that you passed has aborted, it waits only 200 ms for a response. */
@@ -238,7 +300,31 @@ export class LockHandle<Condition = Compare> extends SharedLockHandle<Condition>
    * store it with each read and each write, and reject lower tokens (docs/guide/fencing.md). It needs 64 bits there.
    */
   readonly fencingToken: Revision = this.token;
+
+  /**
+   * Applies the operations if the lock is still held, and releases it, in one transaction. That saves the commit of the
+   * release. Returns the response of the transaction, with one result for each operation. The keys are relative to the
+   * client or namespace that has acquired the lock. Each name of the lock counts towards the 128 operations.
+   *
+   * **It always ends the lock or the leadership**, also if it throws. `signal` aborts before anything is sent. After an
+   * error, it releases as `release` does.
+   *
+   * If the lock was lost, it writes nothing, and throws `SESSION_LOST` with the outcome "rejected". It has the timeout, the
+   * retries and the errors of `Txn.commit`: if the operations may have been applied, the outcome is "unknown". Throws
+   * `INVALID_REQUEST` at a second call, after `release`, and in `initializeOnce`.
+   *
+   * @example
+   * await withLock(client, "locks/ada", async ({ commitAndRelease }) => {
+   *   const balance = Number((await client.getText("balances/ada")) ?? 0);
+   *   await commitAndRelease(op.put("balances/ada", `${balance + 1}`));
+   * });
+   */
+  readonly commitAndRelease = <const T extends readonly Op[]>(
+    ...ops: T
+  ): Promise<TxnResponse<T, readonly []> & { readonly succeeded: true }> => this.commit(ops) as Promise<Committed<T>>;
 }
+
+type Committed<T extends readonly Op[]> = TxnResponse<T, readonly []> & { readonly succeeded: true };
 
 const released = (): StoreError =>
   new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" });
@@ -313,7 +399,7 @@ export async function acquireHolder(
  *
  * @example
  * await using lock = await acquireLock(client, "locks/nightly");
- * await client.txn().if(lock.isOwner()).then(op.put("report", "...")).commit();
+ * await lock.commitAndRelease(op.put("report", "..."));
  */
 export async function acquireLock<N extends LockNames>(
   client: ClientView,
@@ -356,8 +442,8 @@ export async function tryAcquireLock<N extends LockNames>(
  * autopilot. It never releases the lock while `fn` runs.
  *
  * @example
- * await withLock(client, "locks/nightly", async ({ isOwner, signal }) => {
- *   await client.txn().if(isOwner()).then(op.put("report", "...")).commit();
+ * await withLock(client, "locks/nightly", async ({ commitAndRelease, signal }) => {
+ *   await commitAndRelease(op.put("report", await buildReport(signal)));
  * });
  */
 export async function withLock<T, N extends LockNames = string | Uint8Array>(

@@ -1,7 +1,7 @@
 /**
  * A waiter and a holder on a lease of their own: `withLock` and all calls like it. Nobody shares the lease, so a lock
  * takes two writes (docs/internals/decisions/0044). One grants the lease and enters the queues. The other revokes the
- * lease, which deletes the keys.
+ * lease, which deletes the keys. With `commitAndRelease`, the holder's last transaction deletes them instead (decision 90).
  */
 
 import type { Abortable } from "../base/abort.ts";
@@ -32,6 +32,7 @@ import {
   Waiter,
 } from "../lock-queue/waiter.ts";
 import { ClientCallContext, isRetryable, queueText, warnOfFailure } from "./call-context.ts";
+import { revokeEmptyLease } from "./empty-lease.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
 import { revokeLate } from "./late-revokes.ts";
 import { closing, Session, warnOfLongTtl } from "./session.ts";
@@ -232,10 +233,25 @@ async function revokeOrWarn(client: ClientView, lease: LeaseId, ttl: number): Pr
   }
 }
 
+/**
+ * How the transaction of `commitAndRelease` has ended:
+ * - "committed": it has deleted the keys.
+ * - "lost": the lock was lost before.
+ * - "rejected": it has failed, and has deleted nothing.
+ * - "unknown": it has failed, and may have deleted the keys.
+ */
+export type CommitOutcome = "committed" | "lost" | "rejected" | "unknown";
+
 export class OwnLeaseHolder extends Holder {
+  #commit: Promise<CommitOutcome> | undefined;
   #releasing: Promise<boolean> | undefined;
   #revoking: Promise<void> | undefined;
   #isReleased = false;
+
+  /** `release` and `close` wait for `commit`, so that no revoke overtakes it. Until then, the session renews its lease. */
+  delayRelease(commit: Promise<CommitOutcome>): void {
+    this.#commit = commit;
+  }
 
   /**
    * Closes the session. Returns whether all keys still existed, and false if the lock was released before. Without a
@@ -248,7 +264,9 @@ export class OwnLeaseHolder extends Holder {
       const wasHeld = this.isHeld;
       // Another process takes over as soon as the keys are deleted, so the signals abort before that.
       this.end(() => notHeld(this.queueKeys[0]!.kind));
-      this.#releasing ??= session.closeWith(() => this.#revoke(wasHeld));
+      this.#releasing ??=
+        this.#commit?.then((outcome) => session.closeWith(() => this.#revokeAfter(outcome))) ??
+        session.closeWith(() => this.#revoke(wasHeld));
     }
     try {
       const hadKeys = await this.#releasing;
@@ -264,10 +282,20 @@ export class OwnLeaseHolder extends Holder {
 
   /** Like `release`, but does not check the keys, and never rejects. */
   close(): Promise<void> {
-    return closeSession(this.session);
+    return this.#commit?.then(() => closeSession(this.session)) ?? closeSession(this.session);
   }
 
-  async #revoke(wasHeld: boolean): Promise<boolean> {
+  /** Returns whether the lock was held until the commit, or until this revoke. */
+  async #revokeAfter(outcome: CommitOutcome): Promise<boolean> {
+    if (outcome === "rejected") return await this.#revoke(true);
+    // In these cases, missing keys tell nothing new.
+    const { client, lease } = this.session;
+    if (outcome === "committed") await revokeEmptyLease(client, lease);
+    else await this.#revoke(false, false);
+    return outcome !== "lost";
+  }
+
+  async #revoke(wasHeld: boolean, checksKeys = true): Promise<boolean> {
     const { session, queueKeys, token } = this;
     const { client, lease: id } = session;
     const what = (): string => `leaving ${queueText(queueKeys[0]!.kind, queueKeys.map(nameOf))}`;
@@ -287,6 +315,7 @@ export class OwnLeaseHolder extends Holder {
     // The keys may be gone because of this release: an earlier attempt has revoked the lease, or it has expired since.
     const wereRemoved = (): boolean => wasHeld && (isUncertain || client.host.clock.now() >= session.expiresAt);
     const run = async (): Promise<boolean> => {
+      if (!checksKeys) return (await revoke()) !== undefined;
       try {
         if (!client.host.isFallingBack()) {
           const matched = await revoke(token);

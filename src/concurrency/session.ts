@@ -92,6 +92,7 @@ export class Session implements AsyncDisposable {
   /** Removes the session from the open sessions of its client. */
   #unregister: () => void;
   #closing: Promise<void> | undefined;
+  #hasJob = false;
   /** False for a lease that the caller passed in, and after `orphan()`: such a lease is meant to outlive the client. */
   #endsWithClient: boolean;
 
@@ -162,7 +163,8 @@ export class Session implements AsyncDisposable {
   startJob({ describe, interrupt }: Pick<Job, "describe" | "interrupt">): boolean {
     const { sessions } = this.client.host;
     if (sessions.isClosing) return false;
-    if (this.ended.aborted) return true;
+    if (this.ended.aborted || this.#hasJob) return true;
+    this.#hasJob = true;
     this.#unregister();
     this.#unregister = sessions.addJob({
       describe,

@@ -50,6 +50,8 @@ export interface Tenure {
   abortedAtMs?: number;
   /** Whether a transaction had the key in its condition. */
   isFencing?: boolean;
+  /** Whether a transaction that deletes the key was sent, as by `commitAndRelease`. */
+  isCommitting?: boolean;
   /** Whether its code has sent an HTTP request, or has passed a point. */
   callsOutside?: boolean;
   /** When code that the tenure had started ran after the signal had aborted. */

@@ -24,6 +24,7 @@ import { delayOf, type Fault, type Trigger } from "./faults.ts";
 import { folderOf, type HeldLock, type Journal, keyText, nameOf, overlap, type Tenure, withoutIds } from "./journal.ts";
 import {
   comparedKeys,
+  deletesOnly,
   describe,
   describeOp,
   executed,
@@ -32,6 +33,7 @@ import {
   opsOf,
   queueEnteredBy,
   spanOfOp,
+  withoutLastDeletes,
 } from "./requests.ts";
 
 /** What a process needs from its run. */
@@ -462,7 +464,14 @@ export class Process implements SandboxHost {
         () => void owner.onResponse(),
       );
 
-    const under = this.tenures.filter(({ isShared }) => !isShared);
+    const under = this.tenures.filter(({ isShared, isCommitting }) => !isShared && !isCommitting);
+    // `commitAndRelease` also deletes the keys of its lock. Those deletes are no writes of the application.
+    const ending = under.filter(({ key }) => ops.some((op) => deletesOnly(op, key)));
+    for (const tenure of ending) tenure.isCommitting = true;
+    const own = withoutLastDeletes(
+      request,
+      ending.map(({ key }) => key),
+    );
     const compared = comparedKeys(request);
     for (const tenure of under) {
       if (!compared.some(({ low }) => low === toByteString(tenure.key))) continue;
@@ -485,13 +494,14 @@ export class Process implements SandboxHost {
       });
     return this.#deliver(begin, ({ header, result }) => {
       owner.onResponse();
-      const done = executed(request, result);
+      const done = executed(own, result);
       const written = done.filter(hasWritten).map(([op]) => op);
       const writes = written.map(spanOfOp);
       const reads = [...compared, ...done.filter(([op]) => op.kind === "range").map(([op]) => spanOfOp(op))];
       const values = written.map((op) => (op.kind === "put" ? op.value : undefined));
       const access = { reads, writes, values, isBlind: compared.length === 0, revision: header.revision, under, cause };
-      owner.journal.add(this.name, writes.length > 0 ? "write" : "read", describe(request, result), access);
+      owner.journal.add(this.name, writes.length > 0 ? "write" : "read", describe(own, result), access);
+      if (result.kind === "txn" && result.succeeded) this.#release((tenure) => ending.includes(tenure), true);
       owner.journal.operations += 1;
       for (const [op] of done)
         if (op.kind === "put" && op.lease !== undefined && op.ttl === undefined)

@@ -1,5 +1,5 @@
 /** Says what a request does, in terms of keys and in words. */
-import { decodeUtf8, toByteString } from "../../base/bytes.ts";
+import { decodeUtf8, equalBytes, toByteString } from "../../base/bytes.ts";
 import { queueKeyOf } from "../../lock-queue/queue.ts";
 import { prefixEnd, type Span, spanOf } from "../../protocol/range.ts";
 import type { Request, RequestOp } from "../../protocol/requests.ts";
@@ -27,6 +27,16 @@ export function opsOf(request: Request): KeyOp[] {
       return [];
   }
 }
+
+/** If the request is a transaction that ends with deletes of these keys, a copy without those deletes. */
+export function withoutLastDeletes(request: Request, keys: readonly Uint8Array[]): Request {
+  if (request.kind !== "txn") return request;
+  const length = 1 + request.success.findLastIndex((op) => !keys.some((key) => deletesOnly(op, key)));
+  return length === request.success.length ? request : { ...request, success: request.success.slice(0, length) };
+}
+
+export const deletesOnly = (op: RequestOp, key: Uint8Array): boolean =>
+  op.kind === "deleteRange" && op.rangeEnd === undefined && equalBytes(op.key, key);
 
 export const spanOfOp = (op: KeyOp): Span => spanOf(op.key, op.kind === "put" ? undefined : op.rangeEnd);
 

@@ -585,7 +585,9 @@ export class Run implements ProcessOwner, HttpOwner {
       if (revision > state.revision) continue;
       this.#live.delete(tenure);
       tenure.deleted = { atMs: this.journal.now(), revision };
-      if (tenure.endedAtMs === undefined)
+      // The holder's own transaction leaves the lease.
+      const isReleased = tenure.isCommitting === true && state.lessor.lookup(tenure.lease) !== undefined;
+      if (tenure.endedAtMs === undefined && !isReleased)
         tenure.lost = this.journal.add(tenure.machine, "lock", `loses ${nameOf(tenure)}`);
     }
   }

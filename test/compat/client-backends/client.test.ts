@@ -568,6 +568,21 @@ describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
       expect((await client.get(at, { prefix: true })).count).toBe(1);
     });
 
+    it("commitAndRelease writes only while the lock is held, and close() revokes its lease", async () => {
+      const own = await store!.client();
+      const app = own.namespace(at);
+      const lost = await acquireLock(app, "lost");
+      await client.delete(`${at}lost/`, { prefix: true });
+      const late = lost.commitAndRelease(op.put("late", "", { ttl: 600 }));
+      await expect(late).rejects.toMatchObject({ code: "SESSION_LOST", outcome: "rejected" });
+      const held = await acquireLock(app, ["a", "b"], { ttl: 600 });
+      const { results } = await held.commitAndRelease(op.put("data", "1", { ttl: 600 }), op.get("data"));
+      expect([results.length, results[1].kvs[0]?.keyText()]).toEqual([2, "data"]);
+      expect((await client.get(at, { prefix: true })).kvs.map((kv) => kv.keyText())).toEqual([`${at}data`]);
+      await own.close();
+      for (const { session } of [lost, held]) expect((await client.lease.timeToLive(session.lease)).ttl).toBe(-1);
+    });
+
     it("a holder notices that its key is deleted", async () => {
       await using lock = await acquireLock(client, `${at}lock`, { ttl: 600 });
       const aborted = once(lock.signal, "abort");

@@ -101,6 +101,20 @@ describe("an unfenced write", () => {
     expect((await paused(program))[0]?.faults).toEqual([PAUSE]);
   });
 
+  test("commitAndRelease is fenced, and its deletes are neither writes nor a lost lock", async () => {
+    const program: Program = async ({ client, name }) => {
+      const app = client.namespace("app/");
+      const commit = withLock(app, ["a", "b"], (lock) => lock.commitAndRelease(op.put("report", name)));
+      await commit.catch((error: unknown) => expect(error).toMatchObject({ code: "SESSION_LOST" }));
+    };
+    const [calm] = await paused(program, { faults: [] });
+    expect(calm!.coverage.unfencedWrite).toEqual({ "app/report": true });
+    expect(calm!.coverage.locks["app/a"]).toMatchObject({ acquired: 2, lost: 0 });
+    const [late] = await paused(program, { faults: [{ ...PAUSE, on: "before write" }] });
+    expect(late!.coverage.unfencedWrite).toEqual({ "app/report": true });
+    expect(late!.coverage.locks["app/a"]).toMatchObject({ acquired: 2, lost: 1 });
+  });
+
   test("a lost update is reported although the key is also written without the lock, and any other write is named", async () => {
     const program =
       (reads: boolean): Program =>
