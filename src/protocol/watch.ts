@@ -1,6 +1,12 @@
 /** The messages of a watch stream, modeled on etcd's (etcd-semantics 4.1). */
 import type { KeyValue, ResponseHeader } from "./key-value.ts";
 
+/**
+ * The id of a watcher on its stream: any int64. It is a bigint only if it is not a safe integer, so each id has one form
+ * for `===` and for maps. Only etcd's API carries such ids: its C++ client takes the time in nanoseconds.
+ */
+export type WatchId = number | bigint;
+
 /** etcd's WatchCreateRequest. */
 export interface WatchCreate {
   /** An empty key stands for the key that is one zero byte. */
@@ -9,7 +15,7 @@ export interface WatchCreate {
   /** 0 = the revision after the current one. */
   readonly startRevision?: number | undefined;
   /** 0 = the server chooses. */
-  readonly watchId?: number | undefined;
+  readonly watchId?: WatchId | undefined;
   readonly noPut?: boolean | undefined;
   readonly noDelete?: boolean | undefined;
   readonly prevKv?: boolean | undefined;
@@ -30,7 +36,7 @@ export interface WatchCreate {
 
 export type WatchRequest =
   | ({ readonly kind: "create" } & WatchCreate)
-  | { readonly kind: "cancel"; readonly watchId: number }
+  | { readonly kind: "cancel"; readonly watchId: WatchId }
   | { readonly kind: "progress" };
 
 /**
@@ -53,7 +59,7 @@ export interface WireEvent {
 /** A watch response without its header. */
 export interface WatchUpdate {
   /** -1 for a rejected create request, or for a progress notification to all watchers of the stream. */
-  readonly watchId: number;
+  readonly watchId: WatchId;
   readonly created: boolean;
   readonly canceled: boolean;
   readonly compactRevision: number;

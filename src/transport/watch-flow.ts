@@ -10,7 +10,7 @@ import {
   type WatchSender,
   type WatchStreamOptions,
 } from "../protocol/channel.ts";
-import type { WireWatchResponse } from "../protocol/watch.ts";
+import type { WatchId, WireWatchResponse } from "../protocol/watch.ts";
 import { type MemoryAccount, unlimitedAccount } from "./memory-budget.ts";
 
 type ServedRequest = Parameters<ServedWatch["request"]>[0];
@@ -56,7 +56,7 @@ export class WatchFlow {
   /** The costs of the create requests that have no response yet, in order. */
   readonly #creating: number[] = [];
   /** The costs of the watchers, by their ids. */
-  readonly #costs = new Map<number, number>();
+  readonly #costs = new Map<WatchId, number>();
 
   constructor(host: WatchFlowHost, { windowBytes = WATCH_WINDOW_BYTES }: WatchStreamOptions) {
     this.#host = host;

@@ -6,6 +6,7 @@ import { EMPTY } from "../../base/bytes.ts";
 import type { ClusterId, LeaseId, MemberId, Revision } from "../../base/ids.ts";
 import { snake } from "../fields.ts";
 import { httpUrl, webSocketUrl } from "../urls.ts";
+import type { WatchId } from "../watch.ts";
 import { fromBase64, type Json, toBase64 } from "./json.ts";
 import { LENGTH, type ProtobufReader, type ProtobufWriter, tagOf, VARINT } from "./protobuf.ts";
 
@@ -55,10 +56,13 @@ function scalar<T>({ absent, wire, write, read, toJson, fromJson, isAbsent }: Sc
 
 const U64_MAX = 0xffff_ffff_ffff_ffffn;
 
-/** Loses no precision, because `parseJson` returns long numbers as strings. */
+/**
+ * Loses no precision, because `parseJson` returns long integers as strings. A number with an exponent arrives as a
+ * double. `String` restores its digits, where `BigInt` would turn 1.7990676001235e18 into 1799067600123500032.
+ */
 function bigintOf(json: Json): bigint {
-  if (typeof json === "number" && Number.isInteger(json)) return BigInt(json);
-  if (typeof json === "string" && /^-?\d{1,20}$/.test(json)) return BigInt(json);
+  const digits = typeof json === "number" ? String(json) : json;
+  if (typeof digits === "string" && /^-?\d{1,20}$/.test(digits)) return BigInt(digits);
   throw new RangeError("not an integer");
 }
 
@@ -120,6 +124,21 @@ export const revision = integer as ProtobufField<Revision>;
 export const member = unsignedId as ProtobufField<MemberId>;
 export const cluster = unsignedId as ProtobufField<ClusterId>;
 export const lease = signedId as ProtobufField<LeaseId>;
+
+function watchIdOf(value: bigint): WatchId {
+  const number = Number(value);
+  return Number.isSafeInteger(number) ? number : value;
+}
+
+/** int64, exact. */
+export const watchId: ProtobufField<WatchId> = scalar<WatchId>({
+  absent: 0,
+  wire: VARINT,
+  write: (to, value) => (typeof value === "bigint" ? to.id(value) : to.int64(value)),
+  read: (from) => watchIdOf(from.signedId()),
+  toJson: String,
+  fromJson: (json) => watchIdOf(signedOf(json)),
+});
 
 export const boolean: ProtobufField<boolean> = scalar({
   absent: false,

@@ -155,10 +155,13 @@ const UNITS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_
 /** A client usually cancels its own call at the timeout. If it does not, the member fails the call this much later. */
 const GRACE_MS = 100;
 
-/** Parses the `grpc-timeout` header into milliseconds. Throws `GrpcError`. */
+/**
+ * Parses the `grpc-timeout` header into milliseconds. gRPC allows eight digits, but etcd's gateway accepts more. Throws
+ * `GrpcError`.
+ */
 export function timeoutOf(header: string | undefined): number {
   if (header === undefined) return MAX_TIMER_MS;
-  const found = /^(\d{1,8})([HMSmun])$/.exec(header);
+  const found = /^(\d+)([HMSmun])$/.exec(header);
   if (found === null) throw new GrpcError(GRPC.INTERNAL, "malformed grpc-timeout");
   return Math.min(MAX_TIMER_MS, Number(found[1]) * UNITS[found[2]!]! + GRACE_MS);
 }

@@ -12,7 +12,20 @@ import type { Request } from "../requests.ts";
 import type { Response, Result, ResultOf, StatusResult } from "../responses.ts";
 import type { WatchCreate, WatchRequest, WireEvent, WireWatchResponse } from "../watch.ts";
 import { entriesOf, KEY_VALUE, keyValue, MEMBER, messageOfKind, optionalKeyValue } from "./derived-messages.ts";
-import { boolean, bytes, cluster, count, integer, listOf, member, oneOf, optional, text, uint32 } from "./fields.ts";
+import {
+  boolean,
+  bytes,
+  cluster,
+  count,
+  integer,
+  listOf,
+  member,
+  oneOf,
+  optional,
+  text,
+  uint32,
+  watchId,
+} from "./fields.ts";
 import type { Json, JsonObject } from "./json.ts";
 import {
   boxedLayout,
@@ -315,6 +328,7 @@ interface AnyWatchCreate extends WatchCreate {
 const ANY_WATCH_CREATE = new MessageLayout<AnyWatchCreate>({
   ...entriesOf<WatchCreate>(WATCH_REQUESTS.table.create[1]),
   filters: [5, listOf(oneOf<Filter>({ noput: 0, nodelete: 1 }))],
+  watchId: [7, optional(watchId)],
 });
 
 type Create = Extract<WatchRequest, { kind: "create" }>;
@@ -346,7 +360,7 @@ const EVENT = new MessageLayout<WireEvent>({
 
 const EVENTS = listOf(part(EVENT));
 const STATE_FIELDS: ProtobufFieldsOf<Omit<WireWatchResponse, "header" | "events">> = {
-  watchId: [2, integer],
+  watchId: [2, watchId],
   created: [3, boolean],
   canceled: [4, boolean],
   compactRevision: [5, integer],
@@ -381,7 +395,7 @@ export const WATCH: Method<EtcdWatchRequest, WireWatchResponse> = method(
   choice<EtcdWatchRequest>(
     {
       create: [1, "create_request", () => WATCH_CREATE],
-      cancel: [2, "cancel_request", () => new MessageLayout({ watchId: [1, integer] }, "cancel")],
+      cancel: [2, "cancel_request", () => new MessageLayout({ watchId: [1, watchId] }, "cancel")],
       progress: [3, "progress_request", () => new MessageLayout({}, "progress")],
       ignored: [0, "", () => new MessageLayout({}, "ignored")],
     },

@@ -1,8 +1,7 @@
 /** The handler for etcd's `Watch` gRPC stream. */
-import { StoreError } from "../../base/errors.ts";
 import { revision } from "../../base/ids.ts";
 import { type EtcdWatchRequest, WATCH } from "../../protocol/etcd/messages.ts";
-import type { WireWatchResponse } from "../../protocol/watch.ts";
+import type { WatchId, WireWatchResponse } from "../../protocol/watch.ts";
 import { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 import type { Caller, Streaming } from "./handlers.ts";
@@ -34,7 +33,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
       /**
        * Watchers that a compaction has cancelled. If the client cancels one too, it gets a second `canceled` response.
        */
-      const compacted = new Set<number>();
+      const compacted = new Set<WatchId>();
       let isHalfClosed = false;
       // A half-closed stream gets no more watchers. Some gateway clients ignore `canceled`, and wait for the end of the
       // stream.
@@ -56,7 +55,8 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
           },
           deliver(response) {
             call.send(withLastEventRevision(response));
-            if (response.canceled && !compacted.delete(response.watchId)) {
+            // A rejection has the id -1, which a compacted watcher may have too.
+            if (response.canceled && (response.created || !compacted.delete(response.watchId))) {
               if (response.compactRevision > 0) compacted.add(response.watchId);
               activeWatchers -= 1;
               endIfIdle();
@@ -71,15 +71,7 @@ export function watchHandler(service: Service): Streaming<EtcdWatchRequest, Wire
       return {
         receive(request) {
           if (request.kind === "ignored") return;
-          if (request.kind === "create") {
-            activeWatchers += 1;
-            // The decoder clamps all larger ids to this number, so several watchers would get the same id.
-            if (Math.abs(request.watchId ?? 0) === Number.MAX_SAFE_INTEGER) {
-              flow.close();
-              call.end(new StoreError("INVALID_REQUEST", { message: "quorate: a watch id must be below 2^53 - 1" }));
-              return;
-            }
-          }
+          if (request.kind === "create") activeWatchers += 1;
           flow.request(request);
         },
         halfClosed() {

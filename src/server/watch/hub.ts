@@ -23,7 +23,7 @@ import type { Budget, Slices } from "../../kv/time-slicing.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { type Span, spanOf } from "../../protocol/range.ts";
-import type { WatchCreate, WatchUpdate, WireEvent } from "../../protocol/watch.ts";
+import type { WatchCreate, WatchId, WatchUpdate, WireEvent } from "../../protocol/watch.ts";
 import {
   type Batch,
   BatchReader,
@@ -109,7 +109,7 @@ const NO_EVENTS: readonly WireEvent[] = [];
 /** A watcher, and how far it has read. */
 class Cursor {
   readonly stream: ServerWatchStream;
-  readonly id: number;
+  readonly id: WatchId;
   readonly selection: WatchSelection;
   readonly start: number;
   readonly progressNotify: boolean;
@@ -140,7 +140,7 @@ class Cursor {
 
   constructor(
     stream: ServerWatchStream,
-    id: number,
+    id: WatchId,
     span: Span,
     request: WatchCreate,
     next: number,
@@ -343,7 +343,7 @@ export class WatchHub {
   #create(
     stream: ServerWatchStream,
     request: WatchCreate,
-    id: number,
+    id: WatchId,
     mayRead: WatchSelection["mayRead"],
   ): Cursor | undefined {
     if (this.#stopped) return undefined;
@@ -663,7 +663,7 @@ function isSame(a: WatchSelection, b: WatchSelection): boolean {
 
 /** The part of the hub that its streams use. */
 interface StreamHost {
-  create(request: WatchCreate, id: number, mayRead: WatchSelection["mayRead"]): Cursor | undefined;
+  create(request: WatchCreate, id: WatchId, mayRead: WatchSelection["mayRead"]): Cursor | undefined;
   remove(cursor: Cursor): void;
   enqueue(cursor: Cursor): void;
   progress(): number | undefined;
@@ -678,14 +678,14 @@ export class ServerWatchStream {
   readonly options: StreamOptions;
   readonly #sink: WatchSink;
   readonly #host: StreamHost;
-  readonly #cursors = new Map<number, Cursor>();
+  readonly #cursors = new Map<WatchId, Cursor>();
   /** Watchers with something to read that the sink does not accept now. */
   #waiting = new Set<Cursor>();
   /**
    * The watcher whose last message was a fragment. Other watchers wait for its last fragment, because etcd's Go client
    * drops messages that come in between.
    */
-  #fragmenting: number | undefined;
+  #fragmenting: WatchId | undefined;
   /**
    * Messages held back in the meantime, because they cannot wait in a cursor: responses to requests, and batches that
    * were being read.
@@ -740,7 +740,7 @@ export class ServerWatchStream {
   }
 
   /** An unknown id gets no response, as in etcd. */
-  cancel(id: number, cancelReason: string = ""): void {
+  cancel(id: WatchId, cancelReason: string = ""): void {
     const cursor = this.#cursors.get(id);
     if (cursor === undefined) return;
     this.#cursors.delete(id);
@@ -810,7 +810,7 @@ export class ServerWatchStream {
   }
 
   /** @internal */
-  send(watchId: number, revision: number, rest: Partial<WatchMessage>): void {
+  send(watchId: WatchId, revision: number, rest: Partial<WatchMessage>): void {
     this.#send({
       watchId,
       revision,
@@ -826,7 +826,8 @@ export class ServerWatchStream {
   #send(message: WatchMessage): void {
     if (this.#closed) return;
     const fragmenting = this.#fragmenting;
-    if (fragmenting !== undefined && fragmenting !== message.watchId) {
+    // A rejected create request has the id -1, which the fragmenting watcher may have too.
+    if (fragmenting !== undefined && (fragmenting !== message.watchId || message.created)) {
       this.#deferred.push(message);
       return;
     }

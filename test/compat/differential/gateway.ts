@@ -1,6 +1,6 @@
 /** etcd's JSON gateway (etcd-semantics 12.2 and 12.3): encodes a request as path and body, and parses the response. */
 import type { Compare, RequestOp } from "../../../src/protocol/requests.ts";
-import type { WatchRequest } from "../../../src/protocol/watch.ts";
+import type { WatchId, WatchRequest } from "../../../src/protocol/watch.ts";
 import { gatewayError } from "./normalisers.ts";
 import type {
   CallRequest,
@@ -196,7 +196,7 @@ export function watchMessageOfGateway(line: string): WatchMessage {
   );
   return {
     revision: headerRevision(read.header),
-    watchId: int(read.watch_id),
+    watchId: watchIdOf(read.watch_id),
     created: bool(read.created),
     canceled: bool(read.canceled),
     compactRevision: int(read.compact_revision),
@@ -339,6 +339,10 @@ function int64(json: unknown): string {
 /** A revision, a count, or a time to live: within 2^53. */
 function int(json: unknown): number {
   return Number(int64(json));
+}
+
+function watchIdOf(json: unknown): WatchId {
+  return Number.isSafeInteger(int(json)) ? int(json) : BigInt(int64(json));
 }
 
 function text(json: unknown): string {

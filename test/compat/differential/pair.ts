@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from "node:util";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
-import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
+import type { WatchCreate, WatchId, WatchRequest } from "../../../src/protocol/watch.ts";
 import { batching, type Normaliser } from "./normalisers.ts";
 import type { CallRequest, Side, Step, StepResponse, Watcher, WatchMessage } from "./response.ts";
 import { absolute, mapAnswer, mapRequest, mapStep, mapWatch, NOW, relative } from "./revisions.ts";
@@ -50,7 +50,7 @@ export class Pair implements AsyncDisposable {
   #compacted = -1;
   readonly #leases = new Set<LeaseId>();
   #streams: Both<SideStream> | undefined;
-  readonly #watching = new Map<number, Watching>();
+  readonly #watching = new Map<WatchId, Watching>();
   /** Something may have happened since the last look. */
   #unseen = false;
   #isClearing = false;

@@ -99,11 +99,6 @@ class Look implements Operation {
 }
 
 const MAX = Number.MAX_SAFE_INTEGER;
-/**
- * The highest id that every entry point of quorate accepts. etcd clients can send higher ones, which are read as `MAX`
- * and rejected.
- */
-const WATCH_ID_MAX = MAX - 1;
 
 /** Most requests leave most options out. */
 const withChance =
@@ -302,7 +297,7 @@ const watchCreate: fc.Arbitrary<WatchCreate> = fc
     // With both filters, no sentinel event could show that the watcher is synced.
     filter: fc.oneof({ weight: 3, arbitrary: fc.constant({}) }, fc.constantFrom({ noPut: true }, { noDelete: true })),
     prevKv: often(fc.boolean()),
-    watchId: often(fc.constantFrom(0, 1, 2, 2, 7, 7, -3, WATCH_ID_MAX, -WATCH_ID_MAX)),
+    watchId: often(fc.constantFrom(0, 1, 2, 2, 7, 7, -3, MAX, -MAX)),
     progressNotify: rarely(fc.boolean()),
     fragment: rarely(fc.boolean()),
   })

@@ -7,7 +7,7 @@ import { toByteString } from "../../../src/base/bytes.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { OfKind, RequestOp, Requests } from "../../../src/protocol/requests.ts";
 import type { OpResult, Response, ResultOf } from "../../../src/protocol/responses.ts";
-import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
+import type { WatchId, WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
 
 export type LeaseRequest = OfKind<
   Requests,
@@ -43,7 +43,7 @@ export interface PlainEvent {
 export interface WatchMessage {
   /** The revision in the header. */
   readonly revision: number;
-  readonly watchId: number;
+  readonly watchId: WatchId;
   readonly created: boolean;
   readonly canceled: boolean;
   readonly compactRevision: number;
@@ -72,7 +72,7 @@ export interface LookStep {
 }
 
 export interface Watcher {
-  readonly id: number;
+  readonly id: WatchId;
   /** First revision of its events. */
   readonly from: number;
   /** The compact revision when it was created. */

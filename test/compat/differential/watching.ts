@@ -1,7 +1,7 @@
 /** One store's watch stream during a program. Separates the responses to requests from each watcher's events. */
 import { spanOf } from "../../../src/protocol/range.ts";
 import type { TxnRequest } from "../../../src/protocol/requests.ts";
-import type { WatchCreate, WatchRequest } from "../../../src/protocol/watch.ts";
+import type { WatchCreate, WatchId, WatchRequest } from "../../../src/protocol/watch.ts";
 import { bytes } from "../../support/state.ts";
 import type { WatchFeed, WatchMessage } from "./response.ts";
 
@@ -18,9 +18,9 @@ const MARKER_REQUESTS: readonly WatchRequest[] = [
 export class SideStream {
   readonly #feed: WatchFeed;
   /** Watchers that requested progress notifications. */
-  readonly #notified = new Set<number>();
+  readonly #notified = new Set<WatchId>();
   /** Each watcher's messages since the last look. */
-  readonly #received = new Map<number, WatchMessage[]>();
+  readonly #received = new Map<WatchId, WatchMessage[]>();
 
   constructor(feed: WatchFeed) {
     this.#feed = feed;
@@ -36,7 +36,9 @@ export class SideStream {
       if (this.#routeNotification(message)) continue;
       if (watchId !== MARKER) responses.push(message);
       else if (canceled) return responses;
-      if (created && !canceled) this.#received.set(watchId, []);
+      // A rejection has the id -1, which a watcher may have too.
+      if (created && canceled) continue;
+      if (created) this.#received.set(watchId, []);
       if (created && request.kind === "create" && request.progressNotify === true) this.#notified.add(watchId);
       else if (canceled) {
         this.#received.delete(watchId);
@@ -46,7 +48,7 @@ export class SideStream {
   }
 
   /** Waits for a message that satisfies `isLast`, and returns all of the watcher's messages since the last look. */
-  async look(watchId: number, isLast: (message: WatchMessage) => boolean): Promise<WatchMessage[]> {
+  async look(watchId: WatchId, isLast: (message: WatchMessage) => boolean): Promise<WatchMessage[]> {
     for (;;) {
       const received = this.#received.get(watchId)!;
       if (received.length > 0 && isLast(received.at(-1)!)) {
@@ -59,7 +61,7 @@ export class SideStream {
   }
 
   /** Returns the watcher's messages without waiting. */
-  take(watchId: number): WatchMessage[] {
+  take(watchId: WatchId): WatchMessage[] {
     const received = this.#received.get(watchId)!;
     this.#received.set(watchId, []);
     return received;

@@ -32,4 +32,10 @@ export const PROTOCOL_MUTANTS: readonly Mutant[] = [
     { in: "grpcErrorOf", find: "new GrpcError(GRPC.UNAVAILABLE, ERRORS.TIMEOUT.message)", replace: "neverProposed()" },
     "may have been applied is not retried",
   ),
+  {
+    id: "e-watch-id-rounded",
+    what: "a watch id above 2^53 is rounded",
+    edits: [{ in: "watchIdOf", find: "Number.isSafeInteger(number)", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/server/grpc.test.ts", name: "may have any int64 as their id" },
+  },
 ];

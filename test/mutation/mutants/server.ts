@@ -696,4 +696,10 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "BatchReader.#readCompacted", find: "this.#maxFragmentBytes", replace: "Infinity" }],
     probe: { kind: "rule", file: "test/unit/server/watch-hub.test.ts", name: "is sent in fragments too" },
   },
+  {
+    id: "e-rejection-between-fragments",
+    what: "a rejection is sent between the fragments of a watcher with the id -1",
+    edits: [{ in: "ServerWatchStream.#send", find: "|| message.created", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/server/watch-hub.test.ts", name: "is not interrupted by a rejection" },
+  },
 ];

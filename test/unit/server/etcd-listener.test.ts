@@ -136,6 +136,8 @@ describe("framing", () => {
   test("parses timeouts and percent-encodes messages as gRPC specifies", () => {
     expect(timeoutOf("5S")).toBeGreaterThanOrEqual(5_000);
     expect(timeoutOf("99999999H")).toBe(timeoutOf(undefined));
+    // gRPC allows eight digits, but etcd's gateway accepts more.
+    expect(timeoutOf("5000000000n")).toBe(timeoutOf("5S"));
     expect(() => timeoutOf("5 seconds")).toThrow("malformed");
     expect(percentEncoded("100 % für alle\n")).toBe("100 %25 f%C3%BCr alle%0A");
   });

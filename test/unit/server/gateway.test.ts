@@ -17,8 +17,9 @@ async function post(path: string, body: string | object, headers: Record<string,
 }
 
 /** The lines of a streamed response. The request body is already complete. */
-async function* lines(path: string, body: object): AsyncGenerator<Record<string, Record<string, unknown>>> {
-  const response = await fetch(url + path, { method: "POST", body: JSON.stringify(body) });
+async function* lines(path: string, body: string | object): AsyncGenerator<Record<string, Record<string, unknown>>> {
+  const json = typeof body === "string" ? body : JSON.stringify(body);
+  const response = await fetch(url + path, { method: "POST", body: json });
   let text = "";
   for await (const part of response.body!) {
     text += Buffer.from(part).toString();
@@ -152,6 +153,38 @@ describe("a stream", () => {
     await post("/v3/kv/put", { key: base64("live"), value: base64("news") });
     await expect.poll(() => said).toContain(base64("news"));
     asked.destroy();
+  });
+
+  test.each([
+    ['"1799067600123456789"', "1799067600123456789"],
+    ["-9223372036854775808", "-9223372036854775808"],
+    ["1.7990676001235e+18", "1799067600123500000"],
+  ])("of events keeps the watch id %s exact", async (written, watch_id) => {
+    const create = `{"create_request": {"key": "YQ==", "watch_id": ${written}}}`;
+    const said = [];
+    for await (const { result } of lines("/v3/watch", create + JSON.stringify({ cancel_request: { watch_id } }))) {
+      said.push(result);
+      // Otherwise a cancellation that misses its watcher would hang the test.
+      expect(result).toMatchObject({ watch_id });
+    }
+    expect(said).toMatchObject([{ created: true }, { canceled: true }]);
+  });
+
+  test("of events closes after a rejection, which has the id -1, if a compacted watcher has that id too", async () => {
+    const { json } = await post("/v3/kv/put", { key: base64("oldest") });
+    await post("/v3/kv/compaction", { revision: (json.header as Record<string, string>).revision });
+    const asked = request(`${url}/v3/watch`, { method: "POST" });
+    const create = JSON.stringify({ create_request: { key: base64("oldest"), start_revision: 1, watch_id: -1 } });
+    asked.write(create);
+    const [answer] = (await once(asked, "response")) as [IncomingMessage];
+    let said = "";
+    answer.setEncoding("utf8").on("data", (text: string) => {
+      said += text;
+    });
+    await expect.poll(() => said).toContain("compact_revision");
+    asked.end(create);
+    await once(answer, "end");
+    expect(said).toContain("duplicate watch ID");
   });
 
   test("of keep-alives responds, then closes", async () => {

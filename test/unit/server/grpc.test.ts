@@ -171,6 +171,20 @@ describe("watches", () => {
     stream.cancel();
   });
 
+  test("may have any int64 as their id, such as the nanoseconds of etcd's C++ client", async () => {
+    const ids = ["1799067600123456789", "1799067600123456790", "9223372036854775807", "-9223372036854775808"];
+    const stream = open();
+    for (const watch_id of ids) stream.write({ create_request: { key: bytes(watch_id), watch_id } });
+    expect(await take(stream, ids.length)).toMatchObject(ids.map((watch_id) => ({ watch_id, created: true })));
+    for (const watch_id of ids) {
+      await put({ key: bytes(watch_id) });
+      expect(await take(stream, 1)).toMatchObject([{ watch_id, events: [{ kv: { key: bytes(watch_id) } }] }]);
+      stream.write({ cancel_request: { watch_id } });
+      expect(await take(stream, 1)).toMatchObject([{ watch_id, canceled: true }]);
+    }
+    stream.cancel();
+  });
+
   test("fragment a large revision if the client allows it", async () => {
     const value = bytes("x".repeat(30_000));
     const success = Array.from({ length: 20 }, (_, i) => ({ request_put: { key: bytes(`f/${i}`), value } }));

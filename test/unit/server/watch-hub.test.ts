@@ -173,7 +173,7 @@ describe("events", () => {
     watch("k", { startRevision: 1 });
     for (const value of ["4", "5", "6"]) write({ put: "k", value });
     settle();
-    const byId = new Map<number, string[]>();
+    const byId = new Map<WatchMessage["watchId"], string[]>();
     for (const message of sink.messages) {
       byId.set(message.watchId, [...(byId.get(message.watchId) ?? []), ...message.events.map(show)]);
     }
@@ -957,6 +957,28 @@ describe("a very large revision", () => {
     expect(messages.filter(({ created, canceled }) => created || canceled).map(brief)).toMatchObject([
       { watchId: 3, canceled: true },
       { watchId: 4, created: true },
+    ]);
+  });
+
+  test("is not interrupted by a rejection, which has the id -1, if its watcher has that id too", () => {
+    const { sink, stream, watch, write, settle } = world();
+    watch("k", { end: "l", fragment: true, watchId: -1 });
+    sink.take();
+    sink.onSend = () => {
+      sink.writable = false;
+    };
+    write(...many);
+    settle();
+    watch("k", { watchId: -1 });
+    sink.onSend = () => {};
+    sink.writable = true;
+    stream.resume();
+    settle();
+    expect(sink.messages).toMatchObject([
+      { fragment: true },
+      { fragment: true },
+      { fragment: false },
+      { created: true },
     ]);
   });
 
