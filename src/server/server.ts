@@ -327,7 +327,10 @@ export class Server implements Service {
     return reason === undefined ? undefined : new StoreError("UNAVAILABLE", { message: `quorate: ${reason}` });
   }
 
-  /** Ends the calls that began before the member knew that it is superseded. Its old quorum may still complete them. */
+  /**
+   * Ends the waiting lock calls, the watches and the writes in flight, once the member knows that it is superseded. Its
+   * old quorum may still apply those writes. Reads and keep-alives that have begun go on.
+   */
   endSupersededCalls(): void {
     const error = superseded();
     this.#locks.end(error);
