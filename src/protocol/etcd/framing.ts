@@ -149,19 +149,17 @@ export function percentDecoded(text: string): string {
   }
 }
 
-/** The longest delay of a timer: 24 days. */
-const MAX_TIMER_MS: number = 2 ** 31 - 1;
 const UNITS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1_000, m: 1, u: 1e-3, n: 1e-6 };
 /** A client usually cancels its own call at the timeout. If it does not, the member fails the call this much later. */
 const GRACE_MS = 100;
 
 /**
- * Parses the `grpc-timeout` header into milliseconds. gRPC allows eight digits, but etcd's gateway accepts more. Throws
- * `GrpcError`.
+ * Parses the `grpc-timeout` header into milliseconds. There is no upper bound, because a `Campaign` may wait for months.
+ * gRPC allows eight digits, but etcd's gateway accepts more. Throws `GrpcError`.
  */
 export function timeoutOf(header: string | undefined): number {
-  if (header === undefined) return MAX_TIMER_MS;
+  if (header === undefined) return Infinity;
   const found = /^(\d+)([HMSmun])$/.exec(header);
   if (found === null) throw new GrpcError(GRPC.INTERNAL, "malformed grpc-timeout");
-  return Math.min(MAX_TIMER_MS, Number(found[1]) * UNITS[found[2]!]! + GRACE_MS);
+  return Number(found[1]) * UNITS[found[2]!]! + GRACE_MS;
 }

@@ -135,7 +135,9 @@ describe("framing", () => {
 
   test("parses timeouts and percent-encodes messages as gRPC specifies", () => {
     expect(timeoutOf("5S")).toBeGreaterThanOrEqual(5_000);
-    expect(timeoutOf("99999999H")).toBe(timeoutOf(undefined));
+    // A candidate may wait for months.
+    expect(timeoutOf("2400H")).toBeGreaterThanOrEqual(100 * 86_400_000);
+    expect(timeoutOf(undefined)).toBe(Infinity);
     // gRPC allows eight digits, but etcd's gateway accepts more.
     expect(timeoutOf("5000000000n")).toBe(timeoutOf("5S"));
     expect(() => timeoutOf("5 seconds")).toThrow("malformed");
