@@ -4,6 +4,7 @@ import type { Contender } from "./cluster.ts";
 import type { Benchmark, Comparison } from "./comparison.ts";
 import { runLoad } from "./load.ts";
 import { type Case, KEYS, LOAD_COLUMNS, loadBenchmark, oneRound, roundSeconds } from "./loads.ts";
+import { QUORATE } from "./quorate.ts";
 
 /** Long enough that no key expires while another contender is measured. */
 const TTL_SECONDS = 3_600;
@@ -58,6 +59,15 @@ const lock = loadBenchmark({
   title: "lock and unlock (quorate: withLock)",
   cases: Object.values(LOCK_CASES),
   among: (comparison) => [...comparison.contenders, ...quorateAs(comparison, WITH_MUTEX, "--mutex")],
+});
+
+/** The load generator of a baseline may lack this load. So all builds use this one, each with its own client. */
+const fencedLock = loadBenchmark({
+  name: "fenced-lock",
+  title: "withLock with a fenced write",
+  cases: [{ of: "100 tasks on one lock, each with a fenced write", load: LOCK_CASES.together.load }],
+  among: ({ builds }) =>
+    builds.map((each) => ({ ...each, loader: [...QUORATE.loader, "--fenced", "--library", each.library!] })),
 });
 
 const putTtl = loadBenchmark({
@@ -148,4 +158,4 @@ const waiters: Benchmark = {
     }),
 };
 
-export const lockBenchmarks: readonly Benchmark[] = [lock, distance, putTtl, waiters];
+export const lockBenchmarks: readonly Benchmark[] = [lock, fencedLock, distance, putTtl, waiters];

@@ -24,6 +24,8 @@ export interface Store {
   count?(prefix: string): Promise<number>;
   /** Runs `held` with the lock's fencing token. */
   withLock?(name: string, held: (token: number) => unknown): Promise<unknown>;
+  /** Puts a key under the lock, with a fence. */
+  putWithLock?(name: string, key: string): Promise<unknown>;
   /** Opens a session. The returned operation locks and unlocks with it. */
   mutex?(name: string): Promise<() => Promise<unknown>>;
   /** Resolves once the watch is created. */
@@ -57,11 +59,16 @@ const { values } = parseArgs({
     ttl: { type: "string" },
     /** The load "lock" uses a session and a `Mutex` for each client, instead of `withLock`. */
     mutex: { type: "boolean", default: false },
+    /** In the load "lock", each holder makes a fenced write. */
+    fenced: { type: "boolean", default: false },
+    /** The URL of another build's `index.mjs`. */
+    library: { type: "string", default: new URL("../../dist/index.mjs", import.meta.url).href },
     "every-ms": { type: "string", default: "0" },
     /** The directory that `quorate certs init` wrote. Enables TLS. */
     certs: { type: "string" },
   },
 });
+export const LIBRARY: string = values.library;
 const kind = values.load as LoadKind;
 const clients = Number(values.clients);
 const valueBytes = Number(values["value-bytes"]);
@@ -168,6 +175,7 @@ function lockTasks(of: (i: number) => Store, tasks: number, locks: number): Prom
   const names = Array.from({ length: locks }, () => keyOf(fresh++));
   return many(tasks, async (i) => {
     const [store, name] = [of(i), names[i % locks]!];
+    if (values.fenced) return () => store.putWithLock!(name, `${name}.data`);
     return values.mutex ? await store.mutex!(name) : () => store.withLock!(name, () => {});
   });
 }

@@ -1,10 +1,10 @@
 /** quorate's counterpart of `bench/load/etcd`. It uses the built client, as users do. */
 import type { LeaseId } from "../../src/base/ids.ts";
 import { clientTls } from "../../test/support/certificate-paths.ts";
-import { generateLoad } from "./closed-loop.ts";
+import { generateLoad, LIBRARY } from "./closed-loop.ts";
 
 const { compare, connect, Mutex, op, Session, withLock } = (await import(
-  new URL("../../dist/index.mjs", import.meta.url).href
+  LIBRARY
 )) as typeof import("../../src/index.ts");
 
 const CALL = { timeoutMs: 30_000 };
@@ -30,6 +30,13 @@ await generateLoad(async (endpoints, certs) => {
     keepAlive: (lease) => client.lease.keepAliveOnce(lease as LeaseId, CALL),
     count: async (prefix) => (await client.get(prefix, { ...CALL, prefix: true, countOnly: true })).count,
     withLock: (name, held) => withLock(client, name, ({ fencingToken }) => held(fencingToken)),
+    putWithLock: (name, key) =>
+      withLock(client, name, async ({ commitAndRelease, isOwner }) => {
+        const put = op.put(key, "1");
+        // A baseline may lack this method.
+        if (commitAndRelease !== undefined) await commitAndRelease(put);
+        else if (!(await client.txn().if(isOwner()).then(put).commit()).succeeded) throw new Error("the lock was lost");
+      }),
     mutex: async (name) => {
       const mutex = new Mutex(await Session.open(client), name);
       return async () => {

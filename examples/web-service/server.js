@@ -75,22 +75,16 @@ async function deposit({ user, id, amount }) {
     if (receipt && receipt.amount !== amount) throw new Conflict(`${id} was used for another amount`);
     return receipt?.balance;
   };
-  const book = async ({ isOwner, fencingToken }) => {
+  const book = async ({ commitAndRelease, fencingToken }) => {
     log("deposit started", { user, fencingToken });
-    try {
-      const balance = Number((await client.getText(`balances/${user}`)) ?? 0) + amount;
-      const writes = [op.put(`balances/${user}`, String(balance))];
-      if (id) writes.push(op.put(key, JSON.stringify({ amount, balance }), { ttl: 86_400 }));
-      const { succeeded } = await client
-        .txn()
-        .if(isOwner())
-        .then(...writes)
-        .commit();
-      if (!succeeded) throw new Error("the lock was lost");
-      return balance;
-    } finally {
-      log("deposit stopped", { user, fencingToken });
-    }
+    // The next holder may start before the commit returns, so the log ends this one's work after the read.
+    const read = client.getText(`balances/${user}`).finally(() => log("deposit stopped", { user, fencingToken }));
+    const balance = Number((await read) ?? 0) + amount;
+    const writes = [op.put(`balances/${user}`, String(balance))];
+    if (id) writes.push(op.put(key, JSON.stringify({ amount, balance }), { ttl: 86_400 }));
+    // Fencing: if another replica has taken over, this writes nothing, and throws.
+    await commitAndRelease(...writes);
+    return balance;
   };
   // The receipt is read before the lock, which a full store rejects, and under it, because the first try may still have been running.
   const bookOnce = async (lock) => (await readReceipt()) ?? book(lock);

@@ -40,7 +40,7 @@ async function expectPass(dir: string, server: string): Promise<void> {
 async function expectFailureWithoutFence(dir: string, server: string): Promise<void> {
   const failed = await outputFor(
     dir,
-    server.replace(/\.if\(isOwner\(\)\)(?=\s*\.then\((write|\.\.\.writes)\))/, ""),
+    server.replace(/commitAndRelease\((write|\.\.\.writes)\)/, "client.txn().then($1).commit()"),
     "durationMs: 40000",
   );
   expect(failed).toMatch(/^seed \d+: unfenced write: web\d writes balances\/ada/);
@@ -68,10 +68,10 @@ test("a module that cannot be bundled does not reach a real cluster", async () =
 
 const DEPOSIT = `import { connect, op, withLock } from "quorate";
 const client = await connect();
-const deposit = (user) => withLock(client, "locks/" + user, async ({ isOwner }) => {
+const deposit = (user) => withLock(client, "locks/" + user, async ({ commitAndRelease }) => {
   const balance = Number((await client.getText("balances/" + user)) ?? 0) + 1;
   const write = op.put("balances/" + user, String(balance));
-  if (!(await client.txn().if(isOwner()).then(write).commit()).succeeded) throw new Error("the lock was lost");
+  await commitAndRelease(write);
   return { balance };
 });
 `;

@@ -49,6 +49,7 @@ export function unfencedWrite({ entries }: Journal): Problem | undefined {
         summary: `unfenced write: ${entry.machine} writes ${spanText(span)} after it has lost ${nameOf(tenure)}`,
         advice:
           "Make the write depend on the lock: client.txn().if(isOwner()).then(op.put(key, value)).commit(), and look at `succeeded`.\n" +
+          "The last write of withLock can be commitAndRelease(op.put(key, value)) instead.\n" +
           "Checking `signal` first is not enough, because a pause can come between the check and the write.",
         entries: [
           tenure.acquired,
