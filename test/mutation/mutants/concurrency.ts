@@ -29,7 +29,72 @@ const shards = (id: string, what: string, edit: Mutant["edits"][number], name: s
   probe: { kind: "rule", file: "test/robustness/simulation/shards.test.ts", name },
 });
 
+/** Breaks a rule of `commitAndRelease`. Without the name of a unit test, the property test must find it. */
+const commit = (id: string, what: string, edit: Edit, name?: string): Mutant => ({
+  id: `commit-and-release-${id}`,
+  what,
+  edits: [edit],
+  probe:
+    name === undefined
+      ? {
+          kind: "rule",
+          file: "test/robustness/simulation/commit-and-release.test.ts",
+          name: "each success counts once",
+        }
+      : { kind: "rule", file: "test/unit/concurrency/commit-and-release.test.ts", name },
+});
+
 export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
+  commit("unfenced", "commitAndRelease has no condition", {
+    in: "SharedLockHandle.#commitIfOwner",
+    find: ".if(keys.map((key) => createdAt(key, this.token)))",
+    replace: ".if([])",
+  }),
+  commit("unknown-as-lost", "a commit without a response is reported as a lost lock", {
+    in: "SharedLockHandle.#commitIfOwner",
+    find: ".commit();",
+    replace: ".commit().catch(() => ({ succeeded: false }));",
+  }),
+  commit(
+    "overtaken",
+    "the release does not wait for the commit",
+    { in: "SharedLockHandle.commit", find: "this.#holder.delayRelease(outcome.promise);", replace: "" },
+    "release.*waits, also in a listener",
+  ),
+  commit(
+    "overtaken-by-dispose",
+    "the end of the scope does not wait for the commit",
+    { in: "OwnLeaseHolder.close", find: "this.#commit?.then(() => closeSession(this.session)) ??", replace: "" },
+    "the end of its scope.*waits, also in a listener",
+  ),
+  commit(
+    "overtaken-by-close",
+    "close() of the client does not wait for the commit",
+    { in: "SharedLockHandle.commit", find: "this.startJob();", replace: "" },
+    "of the client.*waits, also in a listener",
+  ),
+  commit(
+    "own-deletes-as-loss",
+    "after an unknown outcome, the keys that the commit has deleted count as a loss",
+    {
+      in: "OwnLeaseHolder.#revokeAfter",
+      find: 'outcome === "rejected"',
+      replace: 'outcome === "rejected" || outcome === "unknown"',
+    },
+    "is an unknown outcome",
+  ),
+  commit(
+    "lost-as-released",
+    "a leader whose commit has found the leadership lost does not campaign again",
+    { in: "OwnLeaseHolder.#revokeAfter", find: 'outcome !== "lost"', replace: "true" },
+    "campaigns again only if",
+  ),
+  commit(
+    "lease-stays",
+    "the empty lease is not revoked without a further write",
+    { in: "revokeEmptyLease", find: "clock.after(DELAY_MS, revoke)", replace: "clock.after(DELAY_MS, () => {})" },
+    "or else within a second",
+  ),
   outage(
     "no-late-revoke",
     "a client gives up the revoke after one TTL",
