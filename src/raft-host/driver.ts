@@ -114,8 +114,8 @@ export class Driver {
   #transfer: { readonly from: MemberId; readonly term: Term } | undefined;
   /** Set while this member leads. */
   #leading: { readonly detector: LimpDetector; readonly slowLeader: SlowLeader } | undefined;
-  /** Outlives `#leading`. */
-  #failedProbations = 0;
+  /** When this member last tried to transfer its leadership because of its disk. */
+  #diskTransferAt = -Infinity;
   #stopped = false;
   readonly #commitUpdateDelay: CommitUpdateDelay;
   readonly #batchDelay: BatchDelay;
@@ -534,7 +534,7 @@ export class Driver {
       electionTimeoutMs,
       since,
       predecessor,
-      failedProbations: this.#failedProbations,
+      lastTransferAt: this.#diskTransferAt,
     });
     this.#leading = { detector, slowLeader };
   }
@@ -552,12 +552,11 @@ export class Driver {
     const { detector, slowLeader } = this.#leading;
     const status = raft.status();
     detector.tick(now, status);
-    const shouldTransfer = slowLeader.shouldTransfer(now, writingMs);
-    this.#failedProbations = slowLeader.failedProbations;
-    if (!shouldTransfer || status.leadTransferee !== undefined) return;
+    if (!slowLeader.shouldTransfer(now, writingMs) || status.leadTransferee !== undefined) return;
     const best = bestTransferee(status, detector);
     if (best === undefined || !raft.transferLeader(best)) return;
     slowLeader.onAttempt(now);
+    this.#diskTransferAt = now;
     const fsyncMs = Math.round(Math.max(writingMs, this.#lastWriteMs));
     const fields = { to: formatId(best), fsyncMs, commitMs: detector.limpOf(status.id)?.commitMs };
     log.warn(fields, "transferring the leadership, because this member's disk is much slower than a quorum");

@@ -6,8 +6,12 @@ import type { LimpDetector } from "./limp-detector.ts";
 const PROBATION_MIN_MS = 30_000;
 /** Its disk may have failed just after the transfer. So it tries a transfer after this time. */
 const PROBATION_MS = 60_000;
-/** Two failed probations in a row suggest that leading is the cause. From then on, each doubles that time, up to this. */
-const PROBATION_MAX_MS = 600_000;
+/**
+ * A member that gets the leadership back this soon after its own transfer has a long probation. The transfers have not
+ * helped, and each new leader renews all leases, so the locks of a dead process would never expire.
+ */
+const RETURN_WITHIN_MS = 900_000;
+const LONG_PROBATION_MS = 600_000;
 /** During the probation, a write counts as hung after this many election timeouts, instead of one. */
 const PROBATION_HANG_FACTOR = 3;
 /** A failed attempt blocks proposals for an election timeout. So the next one waits for this many. */
@@ -22,13 +26,11 @@ export interface SlowLeaderOptions {
   readonly since: number;
   /** The member that has transferred the leadership to this one, if this one's disk was fast until then. */
   readonly predecessor: MemberId | undefined;
-  /** From the last term in which this member led. */
-  readonly failedProbations: number;
+  /** When this member last tried a transfer because of its disk, in an earlier term. -Infinity if it never has. */
+  readonly lastTransferAt: number;
 }
 
 export class SlowLeader {
-  /** For how many whole probations in a row this member has been slow. */
-  failedProbations: number;
   readonly #options: SlowLeaderOptions;
   /** If this member is slow now, it has become so by leading. The next leader would be equally slow. */
   #isOnProbation: boolean;
@@ -36,14 +38,13 @@ export class SlowLeader {
 
   constructor(options: SlowLeaderOptions) {
     this.#options = options;
-    this.failedProbations = options.failedProbations;
     this.#isOnProbation = options.predecessor !== undefined;
   }
 
   /** Call this after each tick of the detector. `writingMs` is the age of the WAL write in flight, or 0. */
   shouldTransfer(now: number, writingMs: number): boolean {
     const { id, detector, electionTimeoutMs } = this.#options;
-    this.#updateProbation(now);
+    this.#isOnProbation &&= !this.#isProbationOver(now);
     if (!detector.isSlow(id)) return false;
     const isHung = writingMs >= (this.#isOnProbation ? PROBATION_HANG_FACTOR : 1) * electionTimeoutMs;
     const isLimping = detector.limpOf(id) !== undefined && !this.#isOnProbation;
@@ -51,17 +52,12 @@ export class SlowLeader {
     return (isHung || isLimping) && now - this.#attemptedAt >= backoffMs;
   }
 
-  #updateProbation(now: number): void {
-    const { id, detector, since } = this.#options;
-    if (now - since < PROBATION_MIN_MS) return;
-    const probationMs = Math.min(PROBATION_MS * 2 ** Math.max(0, this.failedProbations - 1), PROBATION_MAX_MS);
-    if (!detector.isSuspect(id)) {
-      this.#isOnProbation = false;
-      this.failedProbations = 0;
-    } else if (this.#isOnProbation && now - since >= probationMs) {
-      this.#isOnProbation = false;
-      this.failedProbations += 1;
-    }
+  #isProbationOver(now: number): boolean {
+    const { id, detector, since, lastTransferAt } = this.#options;
+    const ledMs = now - since;
+    // A fast start does not end a long probation, because the load may follow the leader only after a while.
+    if (since - lastTransferAt < RETURN_WITHIN_MS) return ledMs >= LONG_PROBATION_MS;
+    return ledMs >= (detector.isSuspect(id) ? PROBATION_MS : PROBATION_MIN_MS);
   }
 
   onAttempt(now: number): void {

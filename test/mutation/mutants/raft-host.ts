@@ -461,14 +461,14 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   gray(
     "long-probation",
     "a healthy transferee stays on probation",
-    { in: "SlowLeader.#updateProbation", find: "PROBATION_MIN_MS", replace: "PROBATION_MAX_MS" },
+    { in: "SlowLeader.#isProbationOver", find: "PROBATION_MIN_MS", replace: "LONG_PROBATION_MS" },
     "a while after",
   ),
   gray(
-    "probation-never-doubles",
-    "a member forgets its failed probations with each term",
-    { in: "Driver.#beginLeading", find: "this.#failedProbations", replace: "0" },
-    "less and less often",
+    "forgets-own-transfer",
+    "the leadership keeps moving, and each new leader renews the leases of dead processes",
+    { in: "Driver.#beginLeading", find: "this.#diskTransferAt", replace: "-Infinity" },
+    "once the leadership is back",
   ),
   gray(
     "transfer-to-slow-quorum",

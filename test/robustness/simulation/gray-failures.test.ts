@@ -147,16 +147,31 @@ describe("a leader that limps", () => {
     await rig.until(() => transfersOf(rig).length === 2, 20_000);
   });
 
-  test("transfers less and less often if each leader is slow", async () => {
-    const rig = await started(7, THREE);
-    keepWriting(rig, "a", 2_000);
-    rig.world.clock.every(100, () => {
-      for (const host of THREE) setSyncMs(rig, host, host === rig.replicas.leader ? 900 : undefined);
+  /** The load follows the leader: its fsyncs take `ms` once it has led for `afterMs`. */
+  function slowDownEachLeader(rig: Rig, ms: number, afterMs: number): void {
+    const { clock } = rig.world;
+    let [leader, since] = [rig.replicas.leader, clock.now()];
+    keepWriting(rig, "a", 1_000);
+    clock.every(100, () => {
+      if (rig.replicas.leader !== leader) [leader, since] = [rig.replicas.leader, clock.now()];
+      for (const host of THREE)
+        setSyncMs(rig, host, host === leader && clock.now() - since >= afterMs ? ms : undefined);
     });
-    await rig.world.runFor(420_000);
-    const { length } = transfersOf(rig);
+  }
+
+  test.for([
+    { ms: 400, afterMs: 0 },
+    { ms: 400, afterMs: 35_000 },
+    { ms: 1_500, afterMs: 35_000 },
+  ])("stays once the leadership is back, so that a dead lease expires (%o)", async ({ ms, afterMs }) => {
+    const rig = await started(7, THREE);
+    const { client } = rig.replicas.get("a");
+    const { id } = await rig.world.settle(client.lease.grant(60));
+    await rig.world.settle(client.put("key", "held", { lease: id }));
+    slowDownEachLeader(rig, ms, afterMs);
     await rig.world.runFor(240_000);
-    expect(transfersOf(rig).length - length).toBeLessThanOrEqual(2);
+    expect(await rig.get("a")).toBeUndefined();
+    expect(transfersOf(rig).length, "each voter transfers at most once").toBeLessThanOrEqual(3);
   });
 
   test("gives back a leadership that it got while it was slow", async () => {

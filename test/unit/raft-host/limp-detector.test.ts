@@ -98,34 +98,40 @@ test("a member of the fastest quorum never limps", () => {
   fc.assert(property, { numRuns: 30 });
 });
 
-function transferee(detector: LimpDetector, failedProbations: number): SlowLeader {
-  return new SlowLeader({
-    id: LEADER,
-    detector,
-    electionTimeoutMs: 1_000,
-    since: 0,
-    predecessor: FOLLOWER,
-    failedProbations,
-  });
+const MINUTE = 60_000;
+
+/** The member has led since the time 0. */
+function transferee(detector: LimpDetector, lastTransferAt: number = -Infinity): SlowLeader {
+  const options = { id: LEADER, detector, electionTimeoutMs: 1_000, since: 0, predecessor: FOLLOWER };
+  return new SlowLeader({ ...options, lastTransferAt });
 }
 
-test("a probation takes a minute, doubles after two failed ones, and a failed transfer has a backoff", () => {
+test.for([
+  { lastTransferAt: -Infinity, minutes: 1 },
+  { lastTransferAt: -15 * MINUTE, minutes: 1 },
+  { lastTransferAt: -15 * MINUTE + 1, minutes: 10 },
+])("a probation ends in time, and a failed transfer has a backoff (%o)", ({ lastTransferAt, minutes }) => {
   const { detector, run } = setUp();
   expect(run(20_000, { latencies: [900, 1, 1] })).toEqual([LEADER]);
-  let failedProbations = 0;
-  for (const minutes of [1, 1, 2, 4, 8, 10, 10]) {
-    const [leader, end] = [transferee(detector, failedProbations), minutes * 60_000];
-    expect([end - 1, end].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
-    leader.onAttempt(end);
-    expect([end + 29_000, end + 30_000].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
-    failedProbations = leader.failedProbations;
-  }
+  const [leader, end] = [transferee(detector, lastTransferAt), minutes * MINUTE];
+  expect([end - 1, end].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
+  leader.onAttempt(end);
+  expect([end + 29_000, end + 30_000].map((now) => leader.shouldTransfer(now, 0))).toEqual([false, true]);
 });
 
-test("a leader that is fast forgets its failed probations", () => {
-  const leader = transferee(setUp().detector, 5);
-  leader.shouldTransfer(29_000, 0);
-  expect(leader.failedProbations).toBe(5);
-  leader.shouldTransfer(30_000, 0);
-  expect(leader.failedProbations).toBe(0);
+test("30 fast seconds end only a short probation", () => {
+  const { detector, run } = setUp();
+  const leaders = [transferee(detector), transferee(detector, -MINUTE)];
+  for (const leader of leaders) leader.shouldTransfer(30_000, 0);
+  run(20_000, { latencies: [900, 1, 1] });
+  expect(leaders.map((leader) => leader.shouldTransfer(50_000, 0))).toEqual([true, false]);
+});
+
+test("a long probation allows a transfer after a write of 3 s, and once the predecessor is gone", () => {
+  const { detector, run } = setUp();
+  run(20_000, { latencies: [900, 1, 1] });
+  const leader = transferee(detector, -MINUTE);
+  expect([2_999, 3_000].map((writingMs) => leader.shouldTransfer(20_000, writingMs))).toEqual([false, true]);
+  leader.onPeerDown(FOLLOWER);
+  expect(leader.shouldTransfer(20_000, 0)).toBe(true);
 });
