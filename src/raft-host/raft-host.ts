@@ -26,6 +26,7 @@ import type { Request } from "../protocol/requests.ts";
 import type { MembersResult, ResultOf } from "../protocol/responses.ts";
 import type { Entry, EntryId } from "../raft/entry.ts";
 import type { ConfChange, ConfState } from "../raft/membership-types.ts";
+import { voteResult } from "../raft/quorum.ts";
 import type { RaftStatus } from "../raft/raft.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Command, Envelope, MembershipCommand } from "../state-machine/command.ts";
@@ -499,12 +500,13 @@ export class RaftHost {
 
   /**
    * Transfers the leadership to another voter, or to one of `candidates` (thesis 3.10). Resolves when this member is no
-   * longer the leader, or after two election timeouts.
+   * longer the leader, when no quorum is connected, or after two election timeouts.
    */
   async transferLeadership(candidates?: readonly MemberId[]): Promise<void> {
     const best = this.#bestTransferee(candidates);
     if (best === undefined || !this.transferLeader(best)) return;
-    await this.#waitUntil(() => this.soft.role !== "leader", 2 * this.#options.electionTimeoutMs);
+    const isOver = (): boolean => this.soft.role !== "leader" || !this.#mayCommit();
+    await this.#waitUntil(isOver, 2 * this.#options.electionTimeoutMs);
   }
 
   /** A planned `transferLeadership`, with `prepareHandover` before it. */
@@ -523,7 +525,7 @@ export class RaftHost {
     const deadline = clock.now() + Math.min(limitMs, PREPARE_HANDOVER_MS_MAX);
     const isOver = (): boolean => {
       const detector = this.#parts.driver.limpDetector;
-      if (detector === undefined || this.rejection !== undefined) return true;
+      if (detector === undefined || this.rejection !== undefined || !this.#mayCommit()) return true;
       // Without writes, the last sample may be old. The suspicion expires.
       return clock.now() >= deadline || (detector.isSlow(this.id) && detector.isSuspect(this.id));
     };
@@ -544,10 +546,24 @@ export class RaftHost {
     return bestTransferee({ ...status, progress }, this.#parts.driver.limpDetector);
   }
 
-  /** Accepts no new requests. Resolves when all requests in flight have a response, or after an election timeout. */
+  /** Whether this member is connected to a quorum of the voters, or follows a leader that it is connected to. */
+  #mayCommit(): boolean {
+    const { conf, soft } = this;
+    if (soft.leader !== undefined && soft.leader !== this.id && this.connectedSince(soft.leader) !== undefined)
+      return true;
+    const isUp = (id: MemberId): boolean => id === this.id || this.connectedSince(id) !== undefined;
+    return voteResult(conf, new Map([...conf.voters, ...conf.votersOutgoing].map((id) => [id, isUp(id)]))) === "won";
+  }
+
+  /**
+   * Accepts no new requests. Resolves when all requests in flight have a response, or after an election timeout. Without a
+   * quorum, the member's own proposals do not count, because no client waits for them.
+   */
   async drain(): Promise<void> {
     this.#phase = "draining";
-    const isIdle = (): boolean => this.#parts.proposals.count === 0 && this.#parts.reads.count === 0;
+    const { proposals, reads } = this.#parts;
+    const isIdle = (): boolean =>
+      reads.count === 0 && proposals.count === (this.#mayCommit() ? 0 : proposals.own.count);
     await this.#waitUntil(isIdle, this.#options.electionTimeoutMs);
   }
 

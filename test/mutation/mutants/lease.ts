@@ -192,6 +192,27 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     SIMULATED,
     "does not delay a leader whose disk is slow",
   ),
+  handover(
+    "without-quorum",
+    "a leader waits for checkpoints that no quorum can commit",
+    { in: "RaftHost.prepareHandover", find: "!this.#mayCommit()", replace: "false" },
+    SIMULATED,
+    "all members close together",
+  ),
+  handover(
+    "drains-own-proposals",
+    "a member without a quorum waits for its own proposals",
+    { in: "RaftHost.drain", find: "proposals.own.count", replace: "0" },
+    SIMULATED,
+    "all members close together",
+  ),
+  handover(
+    "drops-client-writes",
+    "a member without a quorum does not wait for the writes of clients",
+    { in: "RaftHost.drain", find: "proposals.own.count", replace: "proposals.count" },
+    SIMULATED,
+    "still gives a client's write",
+  ),
   recovered(
     "forgets-old-leases",
     "a lease from before a recovery can be renewed again after a restart",

@@ -1,6 +1,8 @@
 /** What a planned handover and a crash add to a key with a `ttl` (decision 75). */
 import { describe, expect, test } from "vitest";
 import { op } from "../../../src/client/txn.ts";
+import { SimulatedCluster } from "../../../src/testing/index.ts";
+import { outcome } from "../../support/failure.ts";
 import { followersOf, listed, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
 const HANDOVER_MS = 3_000;
@@ -148,5 +150,47 @@ describe("the preparation of a handover", () => {
     // The first entry shows that the disk is slow.
     expect(await timeOf(rig)).toBeLessThan(400);
     expect(await timeOf(rig)).toBe(0);
+  });
+});
+
+describe("a stop without a quorum", () => {
+  async function withKey(seed: number) {
+    const cluster = await SimulatedCluster.open({ seed });
+    const { world } = cluster;
+    const client = await cluster.client("app");
+    await world.settle(client.put("code", "1234", { ttl: 300 }));
+    await world.runFor(2_000);
+    // The followers then stop before they have persisted the leader's checkpoints.
+    for (const name of cluster.names) world.host(name).disk.syncMs = 10;
+    const timeToClose = async (names: readonly string[]): Promise<number> => {
+      const begun = world.clock.now();
+      await world.settle(Promise.all(names.map((name) => cluster.server(name)!.close())));
+      return world.clock.now() - begun;
+    };
+    return { cluster, timeToClose };
+  }
+
+  test.for([1, 2, 3])("does not wait for a handover if all members close together (seed %i)", async (seed) => {
+    const { cluster, timeToClose } = await withKey(seed);
+    expect(await timeToClose(cluster.names)).toBeLessThan(200);
+  });
+
+  test("does not wait for a transferee that has just crashed", async () => {
+    const { cluster, timeToClose } = await withKey(4);
+    const leader = cluster.leader!;
+    const closing = cluster.server(leader)!.raftHost.transferLeadership();
+    for (const name of cluster.names) if (name !== leader) cluster.kill(name, "process");
+    const begun = cluster.world.clock.now();
+    await cluster.world.settle(closing);
+    expect(cluster.world.clock.now() - begun + (await timeToClose([leader]))).toBeLessThan(200);
+  });
+
+  test("still gives a client's write an election timeout, because the quorum may come back", async () => {
+    const { cluster, timeToClose } = await withKey(5);
+    const leader = cluster.leader!;
+    await timeToClose(cluster.names.filter((name) => name !== leader));
+    const request = { kind: "put", key: Uint8Array.of(1), value: Uint8Array.of(2) } as const;
+    void outcome(cluster.server(leader)!.handle(request, { timeoutMs: 5_000 }));
+    expect(await timeToClose([leader])).toBeGreaterThanOrEqual(1_000);
   });
 });
