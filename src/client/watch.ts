@@ -487,12 +487,16 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     );
   }
 
-  /** With `lacksLeader`, the watch also waits for its turn among the retries of its client. */
+  /**
+   * With `lacksLeader`, the watch also waits for its turn among the retries of its client. A watch with unread responses
+   * takes no turn: it would send nothing, and so never free the other retries.
+   */
   #openLater(members: number, lacksLeader: boolean = false): void {
     const { clock, random, retries } = this.#host;
     const delayMs = backoffMs(this.#attempts, members, random.next());
     const reopen = (): void => this.#reopenWhenDrained();
-    this.#backoffTimer = lacksLeader ? retries.add(delayMs, reopen) : clock.after(delayMs, reopen);
+    const needsTurn = lacksLeader && this.#queue.length === 0;
+    this.#backoffTimer = needsTurn ? retries.add(delayMs, reopen) : clock.after(delayMs, reopen);
   }
 
   /**

@@ -32,6 +32,12 @@ const turns = (id: string, what: string, edit: Edit, name: string): Mutant => ({
 
 export const CLIENT_MUTANTS: readonly Mutant[] = [
   turns(
+    "unread-watch-takes-turn",
+    "a watch that sends nothing uses up a turn",
+    { in: "Watch.#openLater", find: "this.#queue.length === 0", replace: "true" },
+    "unread events",
+  ),
+  turns(
     "no-release",
     "calls wait for their turns although there is a leader again",
     { in: "RetryLoop.#noteResult", find: "this.queue.isLimited", replace: "false" },

@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { sleep } from "../../../src/platform/clock.ts";
+import type { WatchReceiver } from "../../../src/protocol/channel.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { defaultResponse, type Member, PUT, responseOf, Script } from "./scripted.ts";
 
@@ -138,6 +139,39 @@ test("watches share the retries too, until one is accepted", async () => {
   const electedAt = clock.now();
   await script.settle(opened);
   expect(clock.now() - electedAt).toBeLessThan(600);
+});
+
+test("watches with unread events take no turn from a watch that has a reader", async () => {
+  const { script, member } = await leaderless();
+  const { clock } = script.world;
+  const response = { header: PUT.header, watchId: 0, canceled: false, fragment: false, compactRevision: 0 };
+  const empty = { ...response, created: false, cancelReason: "", events: [] };
+  const receivers: WatchReceiver[] = [];
+  let hasLeader = true;
+  member.watching = (receiver) => {
+    clock.defer(() => {
+      if (!hasLeader) return receiver.ended(new StoreError("NO_LEADER"));
+      receivers.push(receiver);
+      receiver.receive({ ...empty, created: true }, 0);
+    });
+    return { request() {}, consumed() {}, close() {} };
+  };
+  const watches = times(500, () => script.client.watch("a", { progressNotify: true }));
+  await script.settle(Promise.all(watches.map((watch) => watch.opened())));
+  // The newest retry gets the turn, so most others are ahead of this watch.
+  const withReader = receivers[100];
+  hasLeader = false;
+  for (const receiver of receivers.splice(0)) {
+    if (receiver !== withReader) receiver.receive(empty, 0);
+    receiver.ended(new StoreError("NO_LEADER"));
+  }
+  await script.world.runFor(2_000);
+  hasLeader = true;
+  await script.world.runFor(600);
+  expect(receivers).toHaveLength(1);
+  await script.settle(watches[1]!.next());
+  await script.world.runFor(100);
+  expect(receivers, "a watch reopens once it has been read").toHaveLength(2);
 });
 
 test("a dead endpoint is dialed at most twice a second, and is found when it is back", async () => {
