@@ -39,6 +39,8 @@ const WRITE_PROBE = "writable";
 const TEXT_BYTES_MAX = 1 << 20;
 /** The most log objects that are fetched ahead of their turn. */
 const PREFETCH_OBJECTS = 32;
+const GAVE_UP_COMPARING =
+  "gave up comparing old backups, because their reads time out. A second history in them would go unnoticed";
 
 type CatalogWorld = Pick<World, "clock" | "random" | "checksum"> & Resources;
 
@@ -330,14 +332,27 @@ export class Catalog {
     }
   }
 
-  /** Like `#strayIn`, for the log before the chain. Otherwise a snapshot of one history would hide the other. */
+  /**
+   * Like `#strayIn`, for the log before the chain. Otherwise a snapshot of one history would hide the other. A start waits
+   * for this comparison, so it ends once unreadable objects have taken as long as a timeout.
+   */
   async #strayBefore([snapshot, next]: readonly Backup[], objects: readonly Backup[]): Promise<Backup | undefined> {
+    const { clock, log } = this.#world;
     const agreeing = new Set<string>();
+    let wastedMs = 0;
     for (const { earlier, later } of overlapsBefore(objects, snapshot!, next)) {
       const names = `${nameOf(earlier)} ${nameOf(later)}`;
       if (!this.#agreeing.has(names)) {
+        if (wastedMs >= CALL_TIMEOUT_MS) {
+          log?.warn({ upTo: nameOf(later) }, GAVE_UP_COMPARING);
+          break;
+        }
+        const startedAt = clock.now();
         const [own, expected] = await Promise.all([earlier, later].map((each) => this.#oldHash(each, earlier.index)));
-        if (own === undefined || expected === undefined) continue;
+        if (own === undefined || expected === undefined) {
+          wastedMs += clock.now() - startedAt;
+          continue;
+        }
         if (own !== expected) return earlier;
       }
       agreeing.add(names);

@@ -223,6 +223,12 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "Catalog.#oldHash", find: "await this.#list(BACKUPS);", replace: "" }],
     probe: { kind: "rule", file: "test/unit/backup/histories.test.ts", name: "an outage" },
   },
+  {
+    id: "waits-for-each-old-overlap",
+    what: "each old object that hangs delays a start",
+    edits: [{ in: "Catalog.#strayBefore", find: "wastedMs >= CALL_TIMEOUT_MS", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/backup/histories.test.ts", name: "only once" },
+  },
   backup(
     "replays-overlap",
     "a restore applies the entries of overlapping objects twice",

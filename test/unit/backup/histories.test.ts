@@ -6,6 +6,7 @@ import { encodeLogObject } from "../../../src/backup/log-object.ts";
 import { type Backup, nameOf } from "../../../src/backup/names.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 
@@ -123,6 +124,31 @@ test.for(["fails", "hangs", "is corrupt"])("an old object that %s gives only a w
   expect(await otherOf(state)).toBeUndefined();
   expect(warnings).toEqual([expect.stringContaining("cannot read an old backup")]);
   expect(catalog.corrupt, "`snapshot status` would fail").toEqual(new Set());
+});
+
+/** The other history lies behind five later overlaps, whose objects are returned as `later`. */
+function forkedBeforeRetries() {
+  const rig = forked();
+  const later = [30, 40, 50, 60, 70].flatMap((index) => [rig.log(index, index + 5), rig.log(index, index + 10)]);
+  return { ...rig, later: later.map(nameOf), state: rig.snapshot(80) };
+}
+
+test.for(["hang", "fail after five seconds"])("old objects that %s delay the comparison only once", async (fault) => {
+  const { world, faults, warnings, later, state, otherOf } = forkedBeforeRetries();
+  faults.get = (name) => {
+    if (!later.includes(name)) return undefined;
+    if (fault === "hang") return new Promise(() => {});
+    return sleep(world.clock, 5_000).then(() => Promise.reject(new Error("archived")));
+  };
+  expect(await otherOf(state)).toBeUndefined();
+  expect(world.clock.now()).toBeLessThan(20_000);
+  expect(warnings.at(-1)).toContain("gave up comparing");
+});
+
+test("old objects that fail at once hide no history in earlier ones", async () => {
+  const { faults, later, other, state, otherOf } = forkedBeforeRetries();
+  faults.get = (name) => (later.includes(name) ? Promise.reject(new Error("archived")) : undefined);
+  expect(await otherOf(state)).toEqual(other);
 });
 
 test("one failed read hides no history", async () => {
