@@ -296,7 +296,8 @@ export class Node implements AsyncDisposable {
    * It takes the newest state among the running replicas and the backups, and begins a new generation with it. The other
    * replicas join that. Writes may be lost, so first look at the result of `dryRun`. All sessions and locks end.
    *
-   * With `backup`, it first asks in the backup target whether a leader is alive, which takes ten seconds.
+   * With `backup`, it first asks in the backup target whether a leader is alive, which takes ten seconds. If it has
+   * seen a new upload, it also waits until the next one is overdue, for up to 1.5 times `backup.intervalMs`.
    *
    * With `to`, it takes the cluster back to that moment instead, also while the cluster runs. That undoes all later writes.
    *

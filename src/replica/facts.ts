@@ -11,7 +11,7 @@ import type { ConfState } from "../raft/membership-types.ts";
 import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
 import type { Authority } from "./bootstrap-rules.ts";
 import { isSuperseded, supersedes } from "./generations/generations.ts";
-import type { Uploads } from "./generations/uploads.ts";
+import { beyondLogs, type Uploads } from "./generations/uploads.ts";
 import { directoryOf, hasData, type State } from "./state.ts";
 
 /** What never changes in a process. */
@@ -203,8 +203,10 @@ export function factsOf(input: Input): ReplicaFacts {
   // The report of a stray old disk must not stop a healthy member.
   const isRolledBack = (ownView ?? view)?.rolledBackTo !== undefined;
   const isOver = superseded || isRolledBack || views.some(({ position }) => position?.isSealed);
+  const logEnds = views.flatMap(({ position }) => position ?? []);
   return {
     ...input,
+    uploads: beyondLogs(input.uploads, logEnds),
     id,
     cluster,
     peers,

@@ -213,6 +213,7 @@ export class Lifecycle implements Stage {
     let outcome: Outcome = "rejected";
     const replica: RecoveringReplica = {
       clock: this.#world.clock,
+      log: this.#world.log,
       founder: this.#founder,
       data: () => this.#host.data,
       isLeaderAlive: (generation) => this.#recoveryRequests!.isLeaderAlive(generation, signal),

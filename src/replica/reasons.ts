@@ -27,6 +27,8 @@ const NO_USABLE_BACKUP =
   "no backup is usable, because objects in the target are missing, corrupt, or still being uploaded";
 const NEEDS_DATA =
   "Only a replica that still has its data can recover the cluster. If all such replicas are lost for good, start empty with a new backup URL";
+/** A replica cannot tell such an upload from that of a live cluster, unless it reaches a member whose log has it. */
+const LAST_UPLOAD = "leader has just lost its quorum and uploaded its last writes";
 export const WAITING_FOR_FOUNDER = "waiting for a replica to start the cluster";
 
 /** For a replica that is founding a generation. */
@@ -158,7 +160,7 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   if (isEmpty(value)) return undefined;
   if (hasOtherToken(config.clusterToken, value)) return `the backup target ${OTHER_TOKEN}: ${OWN_TARGET}`;
   if (isAlive(facts)) {
-    return "the backup target belongs to a cluster that still runs, and uploads backups. This replica goes on when it reaches that cluster, or after that cluster's clean stop";
+    return `the backup target belongs to a cluster that still runs, and uploads backups, or whose ${LAST_UPLOAD}. This replica goes on when it reaches that cluster, or after that cluster's clean stop`;
   }
   const text = "the backup target belongs to a cluster";
   const starting = reports.find(({ isFounding, hasData, id }) => isFounding === true || (hasData && id === undefined));
@@ -182,7 +184,9 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
 function adviceOf(facts: ReplicaFacts, search: Search, missing?: string): string {
   const unknownFormat = facts.target?.value?.unknownFormat;
   if (unknownFormat !== undefined) return `, and ${formatReason(unknownFormat)}`;
-  if (isAlive(facts)) return ". The cluster still uploads backups, so look for a network partition";
+  if (isAlive(facts)) {
+    return `. Either the cluster still uploads backups, so look for a network partition, or its ${LAST_UPLOAD}. ${restartAdvice(facts.config.isInPod, missing)}`;
+  }
   const advises = periodsSearched(search, facts) > 0 && !seesFounder(facts);
   if (!advises) return "";
   if (hasNothingToRecover(facts)) return `, and ${NO_USABLE_BACKUP}. ${NEEDS_DATA}`;

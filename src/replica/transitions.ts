@@ -166,7 +166,7 @@ function mustGoOn({ state, exit, isInUse, reports }: ReplicaFacts): boolean {
 
 /** Why a replica should give its founding up, if it has not sent its claim yet. */
 export function objectionToFounding(founding: Founding, facts: ReplicaFacts, search: Search): string | undefined {
-  const { config, exit, reports, successor, isOver, uploads, now } = facts;
+  const { config, exit, reports, successor, isOver } = facts;
   if (exit?.kind === "close") return `${config.name} is closing`;
   // A spare may have heard of the generation from this very founder, before that crashed.
   const ownClaim = isRecovery(founding) ? undefined : founding.won;
@@ -177,7 +177,7 @@ export function objectionToFounding(founding: Founding, facts: ReplicaFacts, sea
   if (founding.kind === "going back") return isOver || isLeader(facts) ? undefined : NEW_LEADER;
   if (founding.kind !== "recovery") return undefined;
   // A download may take minutes, and a cluster that this replica does not reach may come back meanwhile.
-  return stillUploads(uploads, now) ? UPLOADS_AGAIN : objectionToRecovery(facts, search)?.why;
+  return stillUploads(facts) ? UPLOADS_AGAIN : objectionToRecovery(facts, search)?.why;
 }
 
 function knowledgeOf(facts: ReplicaFacts): Knowledge {

@@ -21,6 +21,7 @@ interface RecoverFlags {
 type Recover = (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
 
 const USERS_GO_BACK = "Users, passwords and whether authentication is on go back too";
+const AWAITS_UPLOAD = "After a recent upload, it also waits until the next one is overdue: up to 1.5 backup intervals";
 const STOP_ETCD_CLIENTS = "Stop programs that use etcd's clients first, and start them afterwards";
 
 export function registerRecover(program: QuorateCommand): void {
@@ -82,11 +83,16 @@ async function recoverFor(
   if (address === undefined) return (request) => recoverStopped(dataDir!, request);
   if (!isBackupUrl(address)) {
     if (secretFile === "") failEmpty("the value of --secret-file <file>");
-    return (await replicaAt(address, secretFile, tls)).recover;
+    return withNotice("Waiting for the replica", (await replicaAt(address, secretFile, tls)).recover);
   }
+  const notice = "Waiting for a replica to answer in the backup target";
+  return withNotice(notice, (request, signal) => recoverAt(address, request, signal));
+}
+
+function withNotice(notice: string, recover: Recover): Recover {
   return (request, signal) => {
-    if (process.stderr.isTTY) process.stderr.write("Waiting for a replica to answer in the backup target...\n");
-    return recoverAt(address, request, signal);
+    if (process.stderr.isTTY) process.stderr.write(`${notice}. ${AWAITS_UPLOAD}...\n`);
+    return recover(request, signal);
   };
 }
 

@@ -9,6 +9,7 @@ import { newestGeneration } from "../../backup/ownership.ts";
 import { clusterId, memberId } from "../../base/ids.ts";
 import { check, text } from "../../base/validate.ts";
 import { type Clock, OwnedClock } from "../../platform/clock.ts";
+import type { Logger } from "../../platform/log.ts";
 import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import { originAfter, restartInPlace } from "../../raft-host/data-dir/new-generation.ts";
 import { openMember } from "../../raft-host/data-dir/open.ts";
@@ -22,7 +23,7 @@ import {
   recoveryOf,
   undoOf,
 } from "../generations/generations.ts";
-import { mayHaveLeader } from "../generations/uploads.ts";
+import { mayHaveLeader, overdueAt } from "../generations/uploads.ts";
 import { isLeader, LEADER_POLL_MS, type Search } from "../search.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery, type RecoveryRequest } from "../status.ts";
 import { type Founder, foundCommand, newestRevisionBefore, type OwnData, sealedPosition } from "./founder.ts";
@@ -35,6 +36,7 @@ import {
   refusal,
   stillUploads,
 } from "./recovery-rules.ts";
+import { LEADER_WAIT_MS } from "./request-rules.ts";
 
 /** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
 const LOCK_DELAY_MS = 10_000 + LEADER_POLL_MS;
@@ -43,10 +45,15 @@ const RECOVER_WAIT_MS = 5_000;
 const RETRY_MS = 250;
 /** Before it goes back, a leader waits this long until the target has its writes. */
 const CATCH_UP_MS = 30_000;
+/** An upload that was in flight when a leader died may be seen this much later. */
+const LATE_UPLOAD_MS = 2_000;
+const AWAITS_UPLOAD =
+  "recover waits until the next upload is overdue: a backup has just arrived, so the cluster may still run";
 
 /** What `recover` needs of a replica. */
 export interface RecoveringReplica {
   readonly clock: Clock;
+  readonly log: Logger;
   readonly founder: Founder;
   data(): OwnData | undefined;
   /** Throws `STOPPED` if the replica closes, and `CANCELLED` if the caller no longer waits. */
@@ -258,9 +265,16 @@ async function requireSilence(replica: RecoveringReplica, contents: Contents, ha
     }
   };
   if (!hasAskedLeader) await askLeader();
-  // The upload may be the last one of a leader that has lost its quorum. A live leader answers now, or uploads again.
-  if (stillUploads(replica.founder.uploads, replica.clock.now())) await askLeader();
-  if (stillUploads(replica.founder.uploads, replica.clock.now())) throw refusal("it still uploads backups");
+  // An upload may be the last one of a leader that has lost its quorum. A live leader answers, or uploads again.
+  const [first] = replica.currentFacts();
+  if (!stillUploads(first)) return;
+  const waitMs = (facts: ReplicaFacts): number => overdueAt(facts.uploads, facts.config.backupIntervalMs) - facts.now;
+  replica.log.warn({ seconds: Math.ceil(Math.max(waitMs(first), LEADER_WAIT_MS) / 1_000) }, AWAITS_UPLOAD);
+  for (let facts = first; stillUploads(facts); [facts] = replica.currentFacts()) {
+    if (facts.uploads!.arrivedAt! > first.now + LATE_UPLOAD_MS) throw refusal("it still uploads backups");
+    // The question comes last, so that it also finds an idle leader that has come back during the wait.
+    await (waitMs(facts) > LEADER_WAIT_MS ? replica.pause(RETRY_MS) : askLeader());
+  }
 }
 
 /**

@@ -7,18 +7,15 @@ import { badConfig, type Outcome, StoreError } from "../../base/errors.ts";
 import { objectionTo } from "../bootstrap-rules.ts";
 import { ownReport, quorumLoss, type ReplicaFacts } from "../facts.ts";
 import { type RecoverySources, type Source, supersedes } from "../generations/generations.ts";
-import { hasArrivedWithin, type Uploads } from "../generations/uploads.ts";
+import { overdueAt } from "../generations/uploads.ts";
 import { objectionOfTarget } from "../reasons.ts";
 import { failsToElect, isLeader, type Search } from "../search.ts";
 import { isResting } from "../state.ts";
-import { LEADER_WAIT_MS } from "./request-rules.ts";
 
 export const HAS_QUORUM = "the cluster has a quorum";
 export const NEW_LEADER = "the leader has changed: try again";
 export const TURNS_AUTH_OFF =
   "authentication was off at that moment, so everybody would get all permissions. Run `quorate auth disable` first, or restore only some keys (docs/operations/backup-and-restore.md#only-some-keys)";
-/** An upload that was in flight when a leader died may be seen this much later. */
-const LATE_UPLOAD_MS = 2_000;
 
 export function refusal(why: string): StoreError {
   return badConfig(`cannot recover the cluster: ${why}`);
@@ -119,9 +116,9 @@ export function objectionToRecovery(facts: ReplicaFacts, search: Search): Object
   return !isOver && views.some(serves) ? { kind: "quorum", why: HAS_QUORUM } : undefined;
 }
 
-/** Whether an upload has arrived while the leader had its time to answer a request, or later. */
-export function stillUploads(uploads: Uploads | undefined, now: number): boolean {
-  return hasArrivedWithin(uploads, LEADER_WAIT_MS - LATE_UPLOAD_MS, now);
+/** Whether the replica has seen a sign of a live cluster in the uploads, and the next upload is not overdue yet. */
+export function stillUploads({ uploads, config, now }: ReplicaFacts): boolean {
+  return now < overdueAt(uploads, config.backupIntervalMs);
 }
 
 /** This replica's own data, once its cluster has stopped. */

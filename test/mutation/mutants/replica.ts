@@ -438,6 +438,27 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "requests",
   ),
   pilot(
+    "recovers-between-uploads",
+    "recover goes on before the next upload is due",
+    { in: "overdueAt", find: "1.5 * intervalMs", replace: "0" },
+    "with a long interval",
+    "requests",
+  ),
+  pilot(
+    "own-upload-is-alive",
+    "the last upload of a leader without a quorum counts as a sign of life",
+    { in: "beyondLogs", find: "logEnds.some(hasEntry)", replace: "false" },
+    "its own upload",
+    "late-uploads",
+  ),
+  pilot(
+    "later-upload-is-own",
+    "a member behind a partition takes each upload of its term for one that its log has",
+    { in: "beyondLogs", find: "index >= newest.index", replace: "true" },
+    "for its own minority too",
+    "requests",
+  ),
+  pilot(
     "recovers-without-asking",
     "a call at a replica does not ask for a leader",
     { in: "requireSilence", find: "!hasAskedLeader", replace: "false" },

@@ -33,11 +33,7 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
   late(
     "refuses-recovery",
     "a late object makes `recover` refuse",
-    {
-      in: "requireSilence",
-      find: "replica.clock.now())) await askLeader();",
-      replace: "replica.clock.now())) void 0;",
-    },
+    { in: "requireSilence", find: "first.now + LATE_UPLOAD_MS", replace: "0" },
     "that has waited for",
   ),
   late(

@@ -9,7 +9,7 @@ import type { RecoveryRequest } from "../../../src/replica/status.ts";
 import { INCONCLUSIVE } from "../../../src/server/backup/rollback-check.ts";
 import { ROLLED_BACK } from "../../../src/state-machine/generation-errors.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
-import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
+import { FOUR, followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 import { listOf, type ReplicaOptions } from "../../support/simulated-replicas.ts";
 
 const LIMIT_MS = 120_000;
@@ -114,6 +114,48 @@ describe("a leader that loses its quorum", () => {
     await rig.until(() => isUploaded(rig, revision), STEP_DOWN_MS);
     expect(await recoveredValue(rig)).toBe("last");
     expectNoComplaint(rig);
+  });
+
+  async function withSpare(seed: number) {
+    const rig = await started(seed, FOUR, (replicas) => ({
+      ...withBackup({ intervalMs: 60_000 })(replicas),
+      autopilot: { ...replicas.platform, standbys: 0 },
+    }));
+    await rig.world.runFor(INTERVAL_MS);
+    const [leader, spare] = [rig.replicas.leader!, rig.replicas.withRole("spare")[0]!];
+    const { revision } = (await rig.put(leader, "last")).header;
+    // The late object comes when the others already watch the target.
+    rig.replicas.withoutTarget.add(leader);
+    for (const host of followersOf(rig)) rig.replicas.kill(host);
+    await rig.world.runFor(2 * STEP_DOWN_MS);
+    rig.replicas.withoutTarget.clear();
+    await rig.until(() => isUploaded(rig, revision), 20_000);
+    return { ...rig, leader, spare };
+  }
+
+  test("does not take its own upload for a live cluster, in its status or in `recover`", async () => {
+    const rig = await started(30, THREE, withBackup({ intervalMs: 60_000 }));
+    await rig.world.runFor(INTERVAL_MS);
+    const leader = rig.replicas.leader!;
+    await rig.put(leader, "last");
+    for (const host of followersOf(rig)) rig.replicas.kill(host);
+    await rig.until(() => rig.stateOf(leader).reason?.includes("recover") === true, 20_000);
+    await rig.world.settle(rig.replicas.get(leader).autopilot.recover({}), 12_000);
+    expect(rig.warnings.join()).not.toContain("network partition");
+  });
+
+  test("shows a spare whose upload it is", async () => {
+    const rig = await withSpare(31);
+    await rig.world.runFor(20_000);
+    expect(rig.stateOf(rig.spare).reason).toContain("recover");
+    await rig.world.settle(rig.replicas.get(rig.spare).autopilot.recover({}), 12_000);
+  });
+
+  test("and then crashes makes a spare name both causes of the upload, and the harmless remedy", async () => {
+    const rig = await withSpare(32);
+    rig.replicas.kill(rig.leader);
+    await rig.until(() => rig.stateOf(rig.spare).reason?.includes("network partition") === true, 20_000);
+    expect(rig.stateOf(rig.spare).reason).toMatch(/lost its quorum.*First run the old replicas again/);
   });
 
   test("uploads nothing if the backups have all writes", async () => {

@@ -8,6 +8,7 @@ import { silent } from "../../../src/platform/log.ts";
 import { requestRecovery } from "../../../src/replica/links.ts";
 import { REQUEST, recoverThroughTarget } from "../../../src/replica/recovery/requests.ts";
 import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { outcome as outcomeOf } from "../../support/failure.ts";
 import { followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";
 
@@ -459,6 +460,70 @@ describe("a cluster that a replica does not reach", () => {
     await rig.start(["x"], WITHOUT_PORT);
     await expect(command(rig)).rejects.toThrow("it still uploads backups");
     await expect(recoverOn(rig, "x")).rejects.toThrow("it still uploads backups");
+  });
+
+  describe("with a long interval, whose leader misses the request", () => {
+    const intervalMs = 60_000;
+
+    /** "x" has just seen an upload. */
+    async function afterUpload(): Promise<Rig> {
+      const rig = setUp(28, withBackup({ intervalMs }));
+      const { backup } = targetWith(rig, (inner) => ({
+        get: async (name, signal) => (name === REQUEST ? undefined : inner.get(name, signal)),
+      }));
+      await rig.start(["a"], { backup: { ...backup, intervalMs } });
+      await rig.ready();
+      rig.world.clock.every(2_000, () => void (rig.replicas.running.has("a") && outcomeOf(put(rig))));
+      await rig.world.runFor(5_000);
+      await rig.start(["x"], WITHOUT_PORT);
+      await rig.until(() => rig.stateOf("x").reason!.includes("still runs, and uploads"), 2 * intervalMs);
+      return rig;
+    }
+    const put = ({ replicas }: Rig) => replicas.get("a").client.put("busy", "");
+
+    test.for([0, 30_000, 49_000, 55_000])("is alive %i ms after an upload", async (ms) => {
+      const rig = await afterUpload();
+      await rig.world.runFor(ms);
+      const recovery = rig.replicas.get("x").autopilot.recover({});
+      await expect(rig.world.settle(recovery, 2 * intervalMs)).rejects.toThrow("it still uploads backups");
+      expect(generationsOf(rig)).toBe(1);
+    });
+
+    test("is recovered once its next upload is overdue, and the log says so", async () => {
+      const rig = await afterUpload();
+      rig.replicas.kill("a");
+      const begun = rig.world.clock.now();
+      expect(await command(rig)).toMatchObject({ generation: 2 });
+      expect((rig.world.clock.now() - begun) / intervalMs).toBeCloseTo(1.5, 1);
+      expect(rig.warnings).toContainEqual(expect.stringContaining("waits until the next upload is overdue"));
+    });
+
+    test("is asked for its leader at the end of that wait", async () => {
+      const rig = await afterUpload();
+      rig.replicas.kill("a");
+      const recovery = command(rig).then(String, String);
+      rig.world.clock.after(intervalMs, () => void rig.replicas.start("a"));
+      expect(await recovery).toMatch(/the cluster has a quorum|it still uploads backups/);
+    });
+
+    test("is not recovered later if the command is killed during that wait", async () => {
+      const rig = await afterUpload();
+      rig.replicas.kill("a");
+      void send(rig);
+      await rig.world.runFor(20_000);
+      rig.world.host("operator").kill("process");
+      await rig.world.runFor(2 * intervalMs);
+      expect(generationsOf(rig)).toBe(1);
+    });
+
+    test("is recovered without that wait by a replica that has seen no upload", async () => {
+      const rig = await afterUpload();
+      killAll(rig);
+      await rig.start(["y"], WITHOUT_PORT);
+      const begun = rig.world.clock.now();
+      await recoverOn(rig, "y");
+      expect(rig.world.clock.now() - begun).toBeLessThan(12_000);
+    });
   });
 
   test.each([5_000, 25_000])("is alive if it uploads again %i ms into the recovery's download", async (ms) => {
