@@ -340,12 +340,13 @@ export class Catalog {
     const { clock, log } = this.#world;
     const agreeing = new Set<string>();
     let wastedMs = 0;
+    let skipped = 0;
     for (const { earlier, later } of overlapsBefore(objects, snapshot!, next)) {
       const names = `${nameOf(earlier)} ${nameOf(later)}`;
       if (!this.#agreeing.has(names)) {
         if (wastedMs >= CALL_TIMEOUT_MS) {
-          log?.warn({ upTo: nameOf(later) }, GAVE_UP_COMPARING);
-          break;
+          skipped += 1;
+          continue;
         }
         const startedAt = clock.now();
         const [own, expected] = await Promise.all([earlier, later].map((each) => this.#oldHash(each, earlier.index)));
@@ -357,6 +358,7 @@ export class Catalog {
       }
       agreeing.add(names);
     }
+    if (skipped > 0) log?.warn({ skipped }, GAVE_UP_COMPARING);
     this.#agreeing = agreeing;
     return undefined;
   }

@@ -11,7 +11,7 @@ import type { ConfState } from "../raft/membership-types.ts";
 import { type Configuration, lostQuorum } from "../server/services/quorum-loss.ts";
 import type { Authority } from "./bootstrap-rules.ts";
 import { isSuperseded, supersedes } from "./generations/generations.ts";
-import { beyondLogs, type Uploads } from "./generations/uploads.ts";
+import type { Uploads } from "./generations/uploads.ts";
 import { directoryOf, hasData, type State } from "./state.ts";
 
 /** What never changes in a process. */
@@ -104,6 +104,8 @@ export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "me
   readonly isUploadingSeal: boolean;
   /** It has lost its quorum as the leader, and uploads its last writes. */
   readonly isUploadingLate: boolean;
+  /** This member is the last leader that it knows of. So the uploads of the last term in its log are its own. */
+  readonly hasLedLast: boolean;
   isConnectedTo(id: MemberId): boolean;
   hasPersistedRemovalOf(id: MemberId): boolean;
 }
@@ -203,10 +205,8 @@ export function factsOf(input: Input): ReplicaFacts {
   // The report of a stray old disk must not stop a healthy member.
   const isRolledBack = (ownView ?? view)?.rolledBackTo !== undefined;
   const isOver = superseded || isRolledBack || views.some(({ position }) => position?.isSealed);
-  const logEnds = views.flatMap(({ position }) => position ?? []);
   return {
     ...input,
-    uploads: beyondLogs(input.uploads, logEnds),
     id,
     cluster,
     peers,

@@ -295,6 +295,7 @@ export class MemberHost {
       mayHaveServedUnchecked: check?.mayHaveServed === true,
       isUploadingSeal: server.backups?.isUploadingSeal === true,
       isUploadingLate: server.backups?.isUploadingLate === true,
+      hasLedLast: server.backups?.hasLedLast === true,
       isConnectedTo: (other) => raftHost.connectedSince(other) !== undefined,
       hasPersistedRemovalOf: (other) => raftHost.rejects(other),
     };

@@ -15,7 +15,7 @@ import { parseAddress } from "../transport/address.ts";
 import { startupStep } from "./bootstrap-rules.ts";
 import { quorumLoss, type ReplicaFacts } from "./facts.ts";
 import { hasLostMarkers } from "./generations/generations.ts";
-import { areArriving, mayHaveLeader } from "./generations/uploads.ts";
+import { areArriving, isInLog, mayHaveLeader } from "./generations/uploads.ts";
 import { failsToElect, periodsSearched, type Search, startupOf } from "./search.ts";
 import { hasData } from "./state.ts";
 
@@ -160,7 +160,7 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
   if (isEmpty(value)) return undefined;
   if (hasOtherToken(config.clusterToken, value)) return `the backup target ${OTHER_TOKEN}: ${OWN_TARGET}`;
   if (isAlive(facts)) {
-    return `the backup target belongs to a cluster that still runs, and uploads backups, or whose ${LAST_UPLOAD}. This replica goes on when it reaches that cluster, or after that cluster's clean stop`;
+    return `the backup target belongs to a cluster that still runs, and uploads backups, or whose ${LAST_UPLOAD}. This replica goes on when it reaches that cluster, or after that cluster's clean stop. ${restartAdvice(config.isInPod, "its missing replicas")}`;
   }
   const text = "the backup target belongs to a cluster";
   const starting = reports.find(({ isFounding, hasData, id }) => isFounding === true || (hasData && id === undefined));
@@ -213,7 +213,11 @@ function seesFounder({ reports }: ReplicaFacts): boolean {
   return reports.some(({ isFounding }) => isFounding);
 }
 
-/** A recovery would then lose acknowledged writes. */
-function isAlive({ config, uploads, now }: ReplicaFacts): boolean {
-  return areArriving(uploads, config.backupIntervalMs, now);
+/**
+ * Whether uploads show a live cluster, so that a recovery would lose acknowledged writes. A leader that loses its quorum
+ * uploads once more. So an upload does not count if a member without a leader has it in its log.
+ */
+function isAlive({ config, uploads, views, now }: ReplicaFacts): boolean {
+  const isKnown = views.some(({ position }) => position !== undefined && isInLog(uploads, position));
+  return !isKnown && areArriving(uploads, config.backupIntervalMs, now);
 }

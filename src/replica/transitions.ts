@@ -11,7 +11,7 @@ import { startupStep } from "./bootstrap-rules.ts";
 import { mayRestartInPlace, type ReplicaFacts, type RunningMember } from "./facts.ts";
 import { type Founding, hasLaterBackup, isRecovery, type Knowledge, successorOf } from "./generations/generations.ts";
 import { UPLOADS_AGAIN } from "./generations/uploads.ts";
-import { NEW_LEADER, objectionToRecovery, ownSource, stillUploads } from "./recovery/recovery-rules.ts";
+import { NEW_LEADER, objectionToRecovery, ownSource, uploadOverdueAt } from "./recovery/recovery-rules.ts";
 import { isLeader, periodsSearched, type Search, startupOf } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
 import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
@@ -177,7 +177,7 @@ export function objectionToFounding(founding: Founding, facts: ReplicaFacts, sea
   if (founding.kind === "going back") return isOver || isLeader(facts) ? undefined : NEW_LEADER;
   if (founding.kind !== "recovery") return undefined;
   // A download may take minutes, and a cluster that this replica does not reach may come back meanwhile.
-  return stillUploads(facts) ? UPLOADS_AGAIN : objectionToRecovery(facts, search)?.why;
+  return facts.now < uploadOverdueAt(facts) ? UPLOADS_AGAIN : objectionToRecovery(facts, search)?.why;
 }
 
 function knowledgeOf(facts: ReplicaFacts): Knowledge {

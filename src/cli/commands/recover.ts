@@ -21,7 +21,7 @@ interface RecoverFlags {
 type Recover = (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
 
 const USERS_GO_BACK = "Users, passwords and whether authentication is on go back too";
-const AWAITS_UPLOAD = "After a recent upload, it also waits until the next one is overdue: up to 1.5 backup intervals";
+const AWAITS_UPLOAD = "If it has seen a new backup, it also waits until the next one is overdue";
 const STOP_ETCD_CLIENTS = "Stop programs that use etcd's clients first, and start them afterwards";
 
 export function registerRecover(program: QuorateCommand): void {

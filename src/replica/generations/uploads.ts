@@ -7,8 +7,6 @@ import { newestFirst, type Position } from "../../backup/names.ts";
 import { newestGeneration } from "../../backup/ownership.ts";
 
 export const UPLOADS_AGAIN = "the cluster uploads backups again";
-/** Less than the ten seconds for which `recover` asks for a leader. So that question covers a short interval. */
-const OVERDUE_MS_MIN = 8_000;
 
 export interface Uploads {
   readonly newest: Position | undefined;
@@ -23,17 +21,10 @@ export function nextUploads(last: Uploads | undefined, contents: Contents, now: 
   return { newest, arrivedAt: newest!.isSealed ? undefined : now };
 }
 
-/**
- * A leader that loses its quorum still uploads its last writes. So an upload is no sign of a live cluster if a member
- * without a leader has its last entry. `logEnds` are the ends of the logs of such members.
- */
-export function beyondLogs(uploads: Uploads | undefined, logEnds: readonly Position[]): Uploads | undefined {
+/** Whether a log with this end has the newest upload. Only within one term do indexes show that (Raft thesis 3.5). */
+export function isInLog(uploads: Uploads | undefined, { generation, term, index }: Position): boolean {
   const newest = uploads?.newest;
-  if (newest === undefined) return uploads;
-  // Only within one term do the indexes show that a log has an entry (log matching, Raft thesis 3.5).
-  const hasEntry = ({ generation, term, index }: Position): boolean =>
-    generation === newest.generation && term === newest.term && index >= newest.index;
-  return logEnds.some(hasEntry) ? { newest, arrivedAt: undefined } : uploads;
+  return generation === newest?.generation && term === newest.term && index >= newest.index;
 }
 
 export function hasUploadAfter(contents: Contents, known: Position | undefined): boolean {
@@ -45,14 +36,6 @@ export function hasUploadAfter(contents: Contents, known: Position | undefined):
 export function mayHaveLeader(contents: Contents): boolean {
   const newest = newestUpload(contents);
   return !(newest?.generation === newestGeneration(contents) && newest.isSealed);
-}
-
-/**
- * The time from which a recovery no longer expects the next upload. -Infinity if the replica has seen no new upload.
- * The margin covers the duration of an upload, and the replica's next listing.
- */
-export function overdueAt(uploads: Uploads | undefined, intervalMs: number): number {
-  return (uploads?.arrivedAt ?? -Infinity) + Math.max(OVERDUE_MS_MIN, 1.5 * intervalMs);
 }
 
 /** Whether the cluster counts as alive in the status of a replica. One or two uploads may be late. */

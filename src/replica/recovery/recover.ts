@@ -23,7 +23,7 @@ import {
   recoveryOf,
   undoOf,
 } from "../generations/generations.ts";
-import { mayHaveLeader, overdueAt } from "../generations/uploads.ts";
+import { mayHaveLeader } from "../generations/uploads.ts";
 import { isLeader, LEADER_POLL_MS, type Search } from "../search.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery, type RecoveryRequest } from "../status.ts";
 import { type Founder, foundCommand, newestRevisionBefore, type OwnData, sealedPosition } from "./founder.ts";
@@ -34,7 +34,7 @@ import {
   recoverySourcesOf,
   recoverySourcesOfLeader,
   refusal,
-  stillUploads,
+  uploadOverdueAt,
 } from "./recovery-rules.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 
@@ -48,7 +48,7 @@ const CATCH_UP_MS = 30_000;
 /** An upload that was in flight when a leader died may be seen this much later. */
 const LATE_UPLOAD_MS = 2_000;
 const AWAITS_UPLOAD =
-  "recover waits until the next upload is overdue: a backup has just arrived, so the cluster may still run";
+  "recover waits until the next upload is overdue: this replica has seen a new backup, so the cluster may still run";
 
 /** What `recover` needs of a replica. */
 export interface RecoveringReplica {
@@ -259,21 +259,33 @@ async function waitOutObjections(replica: RecoveringReplica, contents: Contents 
 /** Refuses if the target shows a live cluster, which this replica does not reach. An idle one uploads nothing, so this asks. */
 async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
   if (!mayHaveLeader(contents)) return;
-  const askLeader = async (): Promise<void> => {
-    if (await replica.isLeaderAlive(newestGeneration(contents))) {
-      throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
-    }
-  };
-  if (!hasAskedLeader) await askLeader();
-  // An upload may be the last one of a leader that has lost its quorum. A live leader answers, or uploads again.
-  const [first] = replica.currentFacts();
-  if (!stillUploads(first)) return;
-  const waitMs = (facts: ReplicaFacts): number => overdueAt(facts.uploads, facts.config.backupIntervalMs) - facts.now;
-  replica.log.warn({ seconds: Math.ceil(Math.max(waitMs(first), LEADER_WAIT_MS) / 1_000) }, AWAITS_UPLOAD);
-  for (let facts = first; stillUploads(facts); [facts] = replica.currentFacts()) {
-    if (facts.uploads!.arrivedAt! > first.now + LATE_UPLOAD_MS) throw refusal("it still uploads backups");
-    // The question comes last, so that it also finds an idle leader that has come back during the wait.
-    await (waitMs(facts) > LEADER_WAIT_MS ? replica.pause(RETRY_MS) : askLeader());
+  if (!hasAskedLeader) await requireNoLeader(replica, contents);
+  await requireNoFurtherUpload(replica, contents);
+}
+
+async function requireNoLeader(replica: RecoveringReplica, contents: Contents): Promise<void> {
+  if (await replica.isLeaderAlive(newestGeneration(contents))) {
+    throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
+  }
+}
+
+/** A recent upload may be the last one of a leader that has lost its quorum. A live leader answers, or uploads again. */
+async function requireNoFurtherUpload(replica: RecoveringReplica, contents: Contents): Promise<void> {
+  const { clock, log } = replica;
+  const startedAt = clock.now();
+  let overdueAt = uploadOverdueAt(replica.currentFacts()[0]);
+  if (startedAt >= overdueAt) return;
+  log.warn({ seconds: Math.ceil(Math.max(overdueAt - startedAt, LEADER_WAIT_MS) / 1_000) }, AWAITS_UPLOAD);
+  for (;;) {
+    // The question for a leader comes last, so that it also finds an idle leader that has come back during the wait.
+    const isLastStep = overdueAt - clock.now() <= LEADER_WAIT_MS;
+    await (isLastStep ? requireNoLeader(replica, contents) : replica.pause(RETRY_MS));
+    await waitOutObjections(replica, contents);
+    const [facts] = replica.currentFacts();
+    if ((facts.uploads?.arrivedAt ?? -Infinity) > startedAt + LATE_UPLOAD_MS) throw refusal("it still uploads backups");
+    // The replica forgets the uploads whenever it hears of a leader. That must not shorten the wait.
+    overdueAt = Math.max(overdueAt, uploadOverdueAt(facts));
+    if (isLastStep && clock.now() >= overdueAt) return;
   }
 }
 

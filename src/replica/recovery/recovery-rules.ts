@@ -7,7 +7,7 @@ import { badConfig, type Outcome, StoreError } from "../../base/errors.ts";
 import { objectionTo } from "../bootstrap-rules.ts";
 import { ownReport, quorumLoss, type ReplicaFacts } from "../facts.ts";
 import { type RecoverySources, type Source, supersedes } from "../generations/generations.ts";
-import { overdueAt } from "../generations/uploads.ts";
+import { isInLog } from "../generations/uploads.ts";
 import { objectionOfTarget } from "../reasons.ts";
 import { failsToElect, isLeader, type Search } from "../search.ts";
 import { isResting } from "../state.ts";
@@ -16,6 +16,8 @@ export const HAS_QUORUM = "the cluster has a quorum";
 export const NEW_LEADER = "the leader has changed: try again";
 export const TURNS_AUTH_OFF =
   "authentication was off at that moment, so everybody would get all permissions. Run `quorate auth disable` first, or restore only some keys (docs/operations/backup-and-restore.md#only-some-keys)";
+/** Less than the ten seconds for which `recover` asks for a leader. So that question covers a short interval. */
+const OVERDUE_MS_MIN = 8_000;
 
 export function refusal(why: string): StoreError {
   return badConfig(`cannot recover the cluster: ${why}`);
@@ -116,9 +118,17 @@ export function objectionToRecovery(facts: ReplicaFacts, search: Search): Object
   return !isOver && views.some(serves) ? { kind: "quorum", why: HAS_QUORUM } : undefined;
 }
 
-/** Whether the replica has seen a sign of a live cluster in the uploads, and the next upload is not overdue yet. */
-export function stillUploads({ uploads, config, now }: ReplicaFacts): boolean {
-  return now < overdueAt(uploads, config.backupIntervalMs);
+/**
+ * The time at which the next upload of a live cluster is overdue. The margin covers the duration of an upload, and the
+ * replica's next listing. -Infinity if the replica has seen no new upload, or only its own.
+ *
+ * An upload of another member counts even if this replica's log has it. A follower behind a network partition cannot tell
+ * whether the leader has lost its quorum, or has acknowledged more writes since.
+ */
+export function uploadOverdueAt({ uploads, member, config }: ReplicaFacts): number {
+  const isOwn = member?.hasLedLast === true && isInLog(uploads, member.position);
+  if (uploads?.arrivedAt === undefined || isOwn) return -Infinity;
+  return uploads.arrivedAt + Math.max(OVERDUE_MS_MIN, 1.5 * config.backupIntervalMs);
 }
 
 /** This replica's own data, once its cluster has stopped. */

@@ -33,7 +33,7 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
   late(
     "refuses-recovery",
     "a late object makes `recover` refuse",
-    { in: "requireSilence", find: "first.now + LATE_UPLOAD_MS", replace: "0" },
+    { in: "requireNoFurtherUpload", find: "startedAt + LATE_UPLOAD_MS", replace: "0" },
     "that has waited for",
   ),
   late(

@@ -148,7 +148,22 @@ describe("a leader that loses its quorum", () => {
     const rig = await withSpare(31);
     await rig.world.runFor(20_000);
     expect(rig.stateOf(rig.spare).reason).toContain("recover");
-    await rig.world.settle(rig.replicas.get(rig.spare).autopilot.recover({}), 12_000);
+  });
+
+  test("and then restarts does not make `recover` skip its last question for a leader", async () => {
+    const rig = await withSpare(32);
+    const { world, replicas, leader, spare } = rig;
+    const followers = FOUR.filter((host) => host !== leader && host !== spare);
+    replicas.kill(leader);
+    await world.runFor(3_000);
+    const recovery = replicas.get(spare).autopilot.recover({}).then(String, String);
+    await world.runFor(15_000);
+    partition(rig, followers, [leader, spare]);
+    await rig.start(followers);
+    await rig.until(() => followers.every((host) => rig.stateOf(host).isReady), 20_000);
+    await rig.put(followers[0]!, "later");
+    await rig.start([leader]);
+    expect(await world.settle(recovery, LIMIT_MS)).toMatch(/has a quorum|still uploads/);
   });
 
   test("and then crashes makes a spare name both causes of the upload, and the harmless remedy", async () => {

@@ -7,7 +7,7 @@ import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { requestRecovery } from "../../../src/replica/links.ts";
 import { REQUEST, recoverThroughTarget } from "../../../src/replica/recovery/requests.ts";
-import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
+import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { outcome as outcomeOf } from "../../support/failure.ts";
 import { followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";
@@ -487,6 +487,28 @@ describe("a cluster that a replica does not reach", () => {
       const recovery = rig.replicas.get("x").autopilot.recover({});
       await expect(rig.world.settle(recovery, 2 * intervalMs)).rejects.toThrow("it still uploads backups");
       expect(generationsOf(rig)).toBe(1);
+    });
+
+    test("is alive for a follower behind a partition, although its log has the last upload", async () => {
+      const rig = setUp(21, withBackup());
+      let leader: string | undefined;
+      const startOn = (host: string) => {
+        const { backup } = targetWith(rig, (inner) => ({
+          get: async (name, signal) => (name === REQUEST && host === leader ? undefined : inner.get(name, signal)),
+        }));
+        return rig.replicas.start(host, { backup: { ...backup, intervalMs } });
+      };
+      await rig.world.settle(Promise.all(THREE.map(startOn)));
+      await rig.world.runFor(10_000);
+      leader = rig.replicas.leader!;
+      const [cutOff, other] = followersOf(rig) as [string, string];
+      const { revision } = (await rig.put(leader, "before")).header;
+      await rig.world.runFor(200);
+      partition(rig, [cutOff], [leader, other]);
+      await rig.until(() => backupsOf(rig)[0]!.revision >= revision, intervalMs);
+      await rig.put(leader, "after");
+      const recovery = rig.replicas.get(cutOff).autopilot.recover({});
+      await expect(rig.world.settle(recovery, 2 * intervalMs)).rejects.toThrow("it still uploads backups");
     });
 
     test("is recovered once its next upload is overdue, and the log says so", async () => {

@@ -84,6 +84,7 @@ export function member(changes: Partial<RunningMember> = {}): RunningMember {
     isCheckingBackups: false,
     isUploadingSeal: false,
     isUploadingLate: false,
+    hasLedLast: false,
     mayHaveServedUnchecked: false,
     isConnectedTo: () => false,
     hasPersistedRemovalOf: () => false,
