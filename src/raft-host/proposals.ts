@@ -23,7 +23,7 @@ import type { DropReason } from "../raft/message.ts";
 import type { Envelope } from "../state-machine/command.ts";
 import type { PreparedEnvelope } from "../state-machine/entry-codec.ts";
 import type { Applied } from "../state-machine/state-machine.ts";
-import { firstRef } from "./request-ids.ts";
+import { firstRef, refAfter } from "./request-ids.ts";
 
 export interface Proposal {
   readonly ref: number;
@@ -117,12 +117,13 @@ export class Proposals {
   /** Call this before the Raft core gets the proposals, because the core may drop them at once. */
   proposeBatch(proposals: readonly Proposal[], forwardedInTerm: Term | undefined): ProposalGroup {
     const group = {
-      ref: this.#nextGroup++,
+      ref: this.#nextGroup,
       proposals,
       forwardedInTerm,
       appended: undefined,
       waiting: proposals.length,
     };
+    this.#nextGroup = refAfter(group.ref);
     this.#groups.set(group.ref, group);
     for (const proposal of proposals) proposal.group = group;
     return group;

@@ -5,7 +5,7 @@
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex } from "../base/ids.ts";
-import { firstRef } from "./request-ids.ts";
+import { firstRef, refAfter } from "./request-ids.ts";
 
 /** Returns true if the entries up to `index` that are not applied yet cannot change the response of this read. */
 type Overtakes = (index: LogIndex) => boolean;
@@ -63,7 +63,8 @@ export class Reads {
     if (this.queued.length === 0 || (this.#droppedAt !== undefined && now - this.#droppedAt < RETRY_MS))
       return undefined;
     this.#droppedAt = undefined;
-    const ref = this.#nextRef++;
+    const ref = this.#nextRef;
+    this.#nextRef = refAfter(ref);
     this.#rounds.set(ref, { waiters: this.queued, requestedAt: now });
     this.queued = [];
     return ref;

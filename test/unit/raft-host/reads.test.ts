@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import { Reads } from "../../../src/raft-host/reads.ts";
+import { firstRef, refAfter } from "../../../src/raft-host/request-ids.ts";
 
 const MOST = 100_000;
 
@@ -40,4 +41,9 @@ test("no two incarnations use the same refs, since a response to an earlier one'
     return reads.begin(0);
   });
   expect(refs[0]).not.toBe(refs[1]);
+});
+
+test("an incarnation that has used up its refs does not go on with those of the next", () => {
+  const last = firstRef(2) - 1;
+  expect([firstRef(1), last - 1, last].map(refAfter)).toEqual([firstRef(1) + 1, last, firstRef(1)]);
 });
