@@ -40,6 +40,7 @@ import {
   handleUnreachable,
   rejectStaleLeader,
   sendAppends,
+  sendCommitIndex,
   sendReadHeartbeats,
   updateOwnProgress,
 } from "./replication.ts";
@@ -124,7 +125,7 @@ export class Raft {
         for (const ref of message.refs) core.dropped.push({ ref, reason: message.reason });
         return;
       case "forwardRead":
-        acceptRead(core, message.ref, from);
+        if (acceptRead(core, message.ref, from)) sendCommitIndex(core, from);
         return;
       case "readResponse":
         handleReadResponse(core, message);

@@ -9,6 +9,8 @@
  *
  * B cannot share round 1: n2 may have responded before B arrived, and voted for another leader since. That leader may
  * have committed a write that B must see.
+ *
+ * A forwarded read needs no round if its sender and the leader are a quorum (`isConfirmedBySender` in reads.ts).
  */
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId } from "../base/ids.ts";

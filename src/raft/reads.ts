@@ -33,25 +33,44 @@ function canConfirmAlone(core: CoreState): boolean {
   return !isJoint(conf) && conf.voters.length === 1 && conf.voters[0] === core.id && ownTermCommitted(core);
 }
 
-/** `from` is the member that forwarded the read. Undefined if the read began at this member. */
-export function acceptRead(core: CoreState, ref: number, from: MemberId | undefined): void {
+/**
+ * Whether a read that `sender` has forwarded needs no heartbeat round (R11; docs/internals/decisions/0091). The sender
+ * followed this leader after the read began, which is all that its heartbeat response would prove. The request proves
+ * nothing about other reads, because they may have begun after it was sent.
+ */
+function isConfirmedBySender(core: CoreState, sender: MemberId): boolean {
+  const isChanging = isJoint(core.conf) || core.applied < core.pendingConfIndex;
+  if (isChanging || !ownTermCommitted(core)) return false;
+  return quorumReached(core.peers, ({ id }) => Number(id === core.id || id === sender)) >= 1;
+}
+
+/**
+ * `from` is the member that forwarded the read. Undefined if the read began at this member. Returns true if the leader
+ * has responded with its commit index at once. No heartbeat then tells `from` that this index is committed.
+ */
+export function acceptRead(core: CoreState, ref: number, from: MemberId | undefined): boolean {
   const { reads } = core;
   if (core.role !== "leader") {
     if (from === undefined && core.leader !== undefined) forward(core, ref, core.leader);
     else reject(core, ref, from, "noLeader");
-    return;
+    return false;
   }
   // The heartbeats of a read round would keep followers from voting for the next leader (R10).
   if (core.leadTransferee !== undefined || core.removedAt > 0) {
     reject(core, ref, from, "transferring");
-    return;
+    return false;
   }
   if (reads.count >= core.config.pendingReadsMax) {
     reject(core, ref, from, "busy");
-    return;
+    return false;
   }
   const read = { ref, from, index: core.commit };
+  if (from !== undefined && isConfirmedBySender(core, from)) {
+    respond(core, [read]);
+    return true;
+  }
   (ownTermCommitted(core) ? reads.waiting : reads.parked).push(read);
+  return false;
 }
 
 /**

@@ -30,7 +30,8 @@ export interface SoftState {
 }
 
 /**
- * The messages that a leader holds back for a later `takeReady`. src/raft-host/driver.ts begins with an example.
+ * The messages that a leader holds back for a later `takeReady`. src/raft-host/driver.ts begins with an example. The
+ * commit index for a forwarded read is never held back (R12).
  * - "updates": appends that carry only a new commit index, except to members that have proposed a newly committed
  *   entry.
  * - "appends": all appends.

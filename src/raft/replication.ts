@@ -283,6 +283,22 @@ export function sendReadHeartbeats(core: CoreState): void {
 }
 
 /**
+ * Sends the commit index to a member whose read waits for it, even while the leader holds back appends (R12). An empty
+ * append also commits entries that the member has not acknowledged yet, which a heartbeat cannot do (A14).
+ */
+export function sendCommitIndex(core: CoreState, to: MemberId): void {
+  const peer = core.peer(to);
+  if (peer === undefined) return;
+  if (peer.state !== "replicate") sendHeartbeat(core, peer);
+  else if (lacksCommit(core, peer)) sendOne(core, peer, true);
+}
+
+/** Whether an empty append would raise the member's commit index (A16). */
+function lacksCommit(core: CoreState, peer: Progress): boolean {
+  return peer.sentCommit < Math.min(core.commit, peer.next - 1);
+}
+
+/**
  * A removed leader leads until a quorum knows of the removal. Then it transfers the leadership to a member with the
  * whole log, so that the cluster does not wait for an election timeout (thesis 4.2.2; M8).
  */
@@ -345,7 +361,7 @@ function sendTo(core: CoreState, peer: Progress, holdUpdates: boolean): void {
       }
       // Also send a new commit index. If the in-flight window is full, the follower's next response triggers this
       // (A16).
-      const hasCommitUpdate = !peer.inflights.full && peer.sentCommit < Math.min(core.commit, peer.next - 1);
+      const hasCommitUpdate = !peer.inflights.full && lacksCommit(core, peer);
       const waits = hasCommitUpdate && holdUpdates && peer.sentCommit >= peer.proposed;
       if (!sent && (peer.force || (hasCommitUpdate && !waits))) sendOne(core, peer, true);
       else if (!sent && waits) core.sendDue = true;

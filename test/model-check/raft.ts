@@ -3,7 +3,7 @@
  * flight, and entries to apply.
  *
  * An event's effect depends only on the member's state, so each transition runs once and is memoized. A world is a list
- * of numbers: the used budget, the history so far, the partitioned member, the members' states, and the messages in
+ * of numbers: the used budget, the history so far, the partition, the members' states, and the messages in
  * flight.
  */
 import type { MemberId } from "../../src/base/ids.ts";
@@ -38,7 +38,7 @@ const LIMITED = [
   "change",
   /** A member flushes its state and compacts the log up to there. */
   "release",
-  /** One member is partitioned, or the partition heals. */
+  /** One member or the case's `minority` is partitioned, or the partition heals. */
   "cut",
   /** In a calm case: the next message is delayed arbitrarily, or a member's disk and state machine are slow. */
   "delay",
@@ -55,6 +55,10 @@ const eventOf = (kind: number, n: number, arg: number): number => kind + 16 * (n
 
 export interface RaftCase {
   readonly voters: number;
+  /** Their numbers follow those of the voters. */
+  readonly learners?: number;
+  /** A partition separates these members from the others. Default: any one member. */
+  readonly minority?: readonly number[];
   /** Further members with empty disks. A change of the configuration may add them. */
   readonly newcomers?: number;
   readonly budget: Partial<Record<Limited, number>>;
@@ -86,12 +90,16 @@ export interface RaftCase {
  */
 const USED = 0;
 const PAST = 1;
+/** A bit for each member on one side of the partition. */
 const PARTITIONED = 2;
 /** A bit for each member whose disk and state machine are delayed. */
 const SLOW = 3;
 const FIRST = 4;
 /** A budget is at most 3, two bits for each kind. */
 const usedOf = (world: World, kind: number): number => (world[USED]! >> (2 * kind)) & 3;
+
+const bitOf = (id: number): number => 1 << (id - 1);
+const separates = (side: number, a: number, b: number): boolean => !(side & bitOf(a)) !== !(side & bitOf(b));
 
 /** The number of a message, which may be delayed. */
 const numberOf = (message: number): number => (message < 0 ? ~message : message);
@@ -275,14 +283,18 @@ export class RaftModel implements Model {
   readonly #entries = new Numbered<Entry>();
   readonly #pasts = new Numbered<Past>();
   readonly #limits: readonly number[];
+  /** The possible values of `PARTITIONED`. */
+  readonly #partitions: readonly number[];
   /** The groups of member states that `#recovers` has accepted. */
   readonly #recovered = new Set<string>();
 
   constructor(options: RaftCase) {
     this.#options = options;
-    this.#count = options.voters + (options.newcomers ?? 0);
+    const { voters, learners = 0, newcomers = 0, minority, holds = false, writesMax = 1 } = options;
+    this.#count = voters + learners + newcomers;
     this.#limits = LIMITED.map((kind) => options.budget[kind] ?? 0);
-    const { voters, holds = false, writesMax = 1 } = options;
+    const sides = minority === undefined ? Array.from({ length: this.#count }, (_, n) => [n + 1]) : [minority];
+    this.#partitions = [0, ...sides.map((side) => side.reduce((bits, id) => bits | bitOf(id), 0))];
     const config = {
       electionTicks: 2,
       heartbeatTicks: 1,
@@ -291,10 +303,10 @@ export class RaftModel implements Model {
       inflightCountMax: 4,
       applyBytesMax: 30,
     };
-    const plain = { voters, config, manual: true, holds, writesMax };
+    const plain = { voters, learners, config, manual: true, holds, writesMax };
     const first = new Group(plain);
     if (options.fresh !== true) first.elect(1);
-    for (let n = voters + 1; n <= this.#count; n++) first.join(BigInt(n) as MemberId);
+    for (let n = voters + learners + 1; n <= this.#count; n++) first.join(BigInt(n) as MemberId);
     this.#group = new Group({ ...plain, oracle: this.#ear });
     const nodes = [...first.nodes.values()].map((node) => this.#intern(node));
     const view = this.#viewOf[nodes[0]!]!;
@@ -486,7 +498,7 @@ export class RaftModel implements Model {
         events.push(eventOf(KIND.duplicate, to - 1, at));
     }
     if (this.#isLeft(world, KIND.cut)) {
-      for (let id = 0; id <= count; id++) if (id !== world[PARTITIONED]) events.push(eventOf(KIND.cut, 0, id));
+      for (const side of this.#partitions) if (side !== world[PARTITIONED]) events.push(eventOf(KIND.cut, 0, side));
     }
     if (this.#isLeft(world, KIND.crash)) {
       for (let n = 0; n < count; n++) {
@@ -546,7 +558,7 @@ export class RaftModel implements Model {
       next[PARTITIONED] = arg;
       for (let i = rest; i < world.length; i++) {
         const { from, to } = this.#letterAt(world, i);
-        if (world[i]! < 0 || (from !== arg && to !== arg)) next.push(world[i]!);
+        if (world[i]! < 0 || !separates(arg, from, to)) next.push(world[i]!);
       }
       return next;
     }
@@ -631,7 +643,7 @@ export class RaftModel implements Model {
   /** Adds a message behind those of its connection. Connections are sorted, so that equal worlds look equal. */
   #send(world: number[], number: number): void {
     const { from, to, link } = this.#messages.all[number]!;
-    if (from === world[PARTITIONED] || to === world[PARTITIONED]) return;
+    if (separates(world[PARTITIONED]!, from, to)) return;
     let at = world.length;
     for (; at > FIRST + this.#count; at--) {
       const before = world[at - 1]!;
@@ -737,7 +749,10 @@ export class RaftModel implements Model {
     const kind = KINDS[event % 16]!;
     const n = (event >> 4) % 8;
     const arg = event >> 7;
-    if (kind === "cut") return arg === 0 ? "the partition heals" : `n${arg} is partitioned`;
+    if (kind === "cut") {
+      const side = Array.from({ length: this.#count }, (_, i) => i + 1).filter((id) => arg & bitOf(id));
+      return arg === 0 ? "the partition heals" : `a partition separates n${side.join(" and n")}`;
+    }
     const arrives = kind === "receive" || kind === "duplicate";
     const letter = arrives || (kind === "delay" && arg > 0) ? this.#letterAt(world, arg) : undefined;
     if (kind === "delay") {

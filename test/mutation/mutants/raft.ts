@@ -23,6 +23,8 @@ const rule = (mutant: Mutant, file: string, name: string): Mutant => ({
   probe: { kind: "rule", file: `test/unit/raft/${file}.test.ts`, name },
 });
 
+const SENDER_QUORUM = "quorumReached(core.peers, ({ id }) => Number(id === core.id || id === sender)) >= 1";
+
 export const RAFT_MUTANTS: readonly Mutant[] = [
   rule(
     core("a5-ack-last-index", "acknowledges its last entry instead of what the append proved", ["B20"], {
@@ -309,6 +311,55 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     ["B09"],
     { in: "Raft.#takeCommitted", find: "core.writes.durableIndex", replace: "core.log.lastIndex" },
     { in: "CoreState.checkInvariants", find: "handedOut > writes.durableIndex", replace: "false" },
+  ),
+  small(
+    "learner-read",
+    core("r11-learner-confirms", "the leader counts a learner that has forwarded a read as a voter", [], {
+      in: "isConfirmedBySender",
+      find: SENDER_QUORUM,
+      replace: "core.conf.voters.length <= 3",
+    }),
+  ),
+  small(
+    "two-of-five",
+    core("r11-two-of-five", "the leader and any voter that has forwarded a read count as a quorum", [], {
+      in: "isConfirmedBySender",
+      find: SENDER_QUORUM,
+      replace: "core.conf.voters.includes(sender)",
+    }),
+  ),
+  small(
+    "late-read",
+    core("r11-confirms-others", "a forwarded read also confirms the reads that wait at the leader", ["B08"], {
+      in: "acceptRead",
+      find: "respond(core, [read])",
+      replace: "respond(core, [read, ...reads.takeAccepted()])",
+    }),
+  ),
+  small(
+    "late-read",
+    core("r8-any-response", "the response to an earlier forwarded read confirms a newer one", ["B04"], {
+      in: "handleReadResponse",
+      find: "const { ref, index } = message;",
+      replace: "const { index } = message; const [ref = 0] = core.forwardedReads;",
+    }),
+  ),
+  small(
+    "reads",
+    core("r11-before-own-commit", "a new leader responds to a forwarded read before it has committed", ["B47"], {
+      in: "isConfirmedBySender",
+      find: "isChanging || !ownTermCommitted(core)",
+      replace: "isJoint(core.conf)",
+    }),
+  ),
+  rule(
+    core("r12-commit-held-back", "the sender of a read waits for a commit index that the leader holds back", [], {
+      in: "sendCommitIndex",
+      find: "sendOne(core, peer, true)",
+      replace: "sendHeartbeat(core, peer)",
+    }),
+    "forwarded-reads",
+    "while the leader holds back the commit index",
   ),
   {
     id: "r3-position-reused",

@@ -174,6 +174,11 @@ export function runWithout(group: Group, paused: ReadonlySet<MemberId>, rounds: 
   }
 }
 
+function deliverAmong(group: Group, members: ReadonlySet<MemberId>): void {
+  const next = (): number => group.network.findIndex(({ from, to }) => members.has(from) && members.has(to));
+  for (let at = next(); at !== -1; at = next()) group.deliver(at);
+}
+
 /** Injects several faults at the worst moment. */
 function ambush(group: Group, random: RandomSource, most: number): void {
   const leader = group.leader();
@@ -188,7 +193,9 @@ function ambush(group: Group, random: RandomSource, most: number): void {
     if (random() < 0.3) paused.add(m(randomInt(random, 1, most)));
     runWithout(group, paused, rounds);
     group.propose(leader.id);
-    group.read(leader.id);
+    for (const id of paused) if (group.nodes.get(id)?.up === true) group.read(id);
+    // The paused members hear from each other before they learn of the new term.
+    deliverAmong(group, paused);
   } else if (kind < 0.5) {
     const paused = new Set([m(randomInt(random, 1, most)), m(randomInt(random, 1, most))]);
     runWithout(group, paused, rounds);

@@ -134,7 +134,7 @@ describe("exchanges", () => {
     check("snapshot", group);
   });
 
-  test("reads: one round for all pending reads, also from a follower", () => {
+  test("reads: one round for the leader's pending reads, and none for a follower's", () => {
     const group = withLeader();
     say(group, "two reads at the leader; the one at a follower comes during their round");
     group.readAll(1, 2);

@@ -118,9 +118,9 @@ describe("readIndex at the leader", () => {
   });
 
   test("a member that forwarded a read is sent the commit index of the response", () => {
-    const core = leader();
-    core.step(3, { kind: "forwardRead", ref: 9 });
-    expect(only(core.take(), "heartbeat").map(({ to }) => Number(to))).toEqual([2, 3]);
+    const core = leader({ conf: conf([1, 2, 3, 4, 5]) });
+    core.step(5, { kind: "forwardRead", ref: 9 });
+    expect(only(core.take(), "heartbeat").map(({ to }) => Number(to))).toEqual([2, 3, 5]);
   });
 
   test("a round without a response goes to all members from the next tick on (R2)", () => {
@@ -267,7 +267,7 @@ describe("readIndex at the leader", () => {
   });
 
   test("stepping down fails all pending reads with a reason, including forwarded ones (R7, B48)", () => {
-    const core = leader();
+    const core = leader({ conf: conf([1, 2, 3, 4, 5]) });
     core.raft.readIndex(1);
     core.take();
     core.raft.readIndex(2);
