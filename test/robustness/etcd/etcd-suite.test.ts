@@ -58,6 +58,9 @@ describe.skipIf(!isRequired && !hasTool({ tool: "go" }))("etcd's suite (needs go
       });
       expect(counts.watchEvents).toBeGreaterThan(0);
       expect(counts.readsAtOldRevisions).toBeGreaterThan(0);
+      expect(counts.readsAtFollowers).toBeGreaterThan(0);
+      // Only the autopilot's learners serve linearizable reads.
+      if (autopilot) expect(counts.readsAtLearners).toBeGreaterThan(0);
     });
   }
 

@@ -7,6 +7,7 @@ import { spawn } from "node:child_process";
 import { appendFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { formatId } from "../../../src/base/ids.ts";
 import { prng } from "../../../src/base/prng.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -43,6 +44,11 @@ export interface SuiteResult {
   readonly faults: readonly string[];
 }
 
+/** The last line of main.go. */
+interface DriverResult extends Omit<SuiteResult, "faults"> {
+  readonly linearizableReads: readonly { readonly member: string; readonly unixMs: number }[];
+}
+
 /** The commands that etcd's model knows. The others change no key. */
 const MODELLED: readonly Command["kind"][] = ["put", "deleteRange", "txn", "compact", "leaseGrant", "leaseRevoke"];
 /** Only ends a hang. */
@@ -54,11 +60,10 @@ export async function runSuite(options: SuiteOptions): Promise<SuiteResult> {
   const data = join(dir, "members");
   const note = (...words: readonly unknown[]): void =>
     appendFileSync(join(dir, "log"), `${new Date().toISOString()} ${words.join(" ")}\n`);
-  // The model must know each compaction, so only the traffic compacts. The autopilot would remove a temporary member.
-  const unfit = autopilot ? ["compaction", "membership change"] : ["compaction"];
-  const wanted = JEPSEN_FAULTS.filter((kind) => !unfit.includes(kind));
+  // The model must know each compaction, so only the traffic compacts.
+  const wanted = JEPSEN_FAULTS.filter((kind) => kind !== "compaction");
   const nodes = autopilot ? 4 : 3;
-  const { kinds, faketime, smallDisks } = allowed(wanted, data, nodes);
+  const { kinds, faketime, smallDisks } = allowed(wanted, data, { nodes, autopilot });
   const cluster = new ProcessCluster({
     nodes,
     autopilot,
@@ -114,11 +119,16 @@ export async function runSuite(options: SuiteOptions): Promise<SuiteResult> {
     const commands = commandsAsJson(entries);
     writeFileSync(join(dir, "commands.json"), commands);
     driver.write(commands);
-    const { checks, counts } = JSON.parse(await driver.read()) as SuiteResult;
+    const { checks, counts, linearizableReads } = JSON.parse(await driver.read()) as DriverResult;
     note("validation ends", JSON.stringify(checks));
-    const snapshots = cluster.counters.get("snapshot install");
-    const membershipChanges = entries.filter(({ kind }) => kind === "confChange").length;
-    return { checks, counts: { ...counts, snapshots, membershipChanges }, faults: [...nemesis.counts.keys()] };
+    for (const { member, unixMs } of linearizableReads) cluster.countRead(formatId(BigInt(member)), unixMs);
+    const ownCounts = {
+      snapshots: cluster.counters.get("snapshot install"),
+      membershipChanges: entries.filter(({ kind }) => kind === "confChange").length,
+      readsAtFollowers: cluster.counters.get("read at a follower"),
+      readsAtLearners: cluster.counters.get("read at a learner"),
+    };
+    return { checks, counts: { ...counts, ...ownCounts }, faults: [...nemesis.counts.keys()] };
   } finally {
     await cluster.close();
   }

@@ -46,8 +46,15 @@ var traffics = map[string]traffic.Traffic{"etcd": traffic.EtcdPutDeleteLease, "k
 
 type result struct {
 	// "Success" or a failure. A check that did not run is empty, which the suite itself does not count as an error.
-	Checks map[string]string `json:"checks"`
-	Counts counts            `json:"counts"`
+	Checks            map[string]string `json:"checks"`
+	Counts            counts            `json:"counts"`
+	LinearizableReads []read            `json:"linearizableReads"`
+}
+
+// Which member has served a read, and when. etcd-suite.ts knows the member's role at that time.
+type read struct {
+	Member uint64 `json:"member,string"`
+	UnixMs int64  `json:"unixMs"`
 }
 
 // Only operations that succeeded count.
@@ -75,7 +82,8 @@ func main() {
 	in := bufio.NewReader(os.Stdin)
 	logger := must(zap.NewProduction(zap.IncreaseLevel(zap.ErrorLevel), zap.AddStacktrace(zap.FatalLevel)))
 
-	reports := record(logger, chosen, strings.Split(*endpoints, ","), func() {
+	begun := time.Now()
+	reports := record(logger, chosen, begun, strings.Split(*endpoints, ","), func() {
 		fmt.Fprintln(out, "started")
 		must(in.ReadString('\n'))
 	})
@@ -100,13 +108,13 @@ func main() {
 		"watch":         found.Watch.String(),
 		"serializable":  found.Serializable.String(),
 	}
-	check(json.NewEncoder(out).Encode(result{checks, countsOf(reports)}))
+	check(json.NewEncoder(out).Encode(result{checks, countsOf(reports), linearizableReads(reports, begun)}))
 }
 
 // record runs the traffic until `during` returns, and returns what each client has seen.
-func record(logger *zap.Logger, chosen traffic.Traffic, endpoints []string, during func()) []report.ClientReport {
+func record(logger *zap.Logger, chosen traffic.Traffic, begun time.Time, endpoints []string, during func()) []report.ClientReport {
 	ctx := context.Background()
-	ids, begun := identity.NewIDProvider(), time.Now()
+	ids := identity.NewIDProvider()
 	callers, watchers := client.NewSet(ids, begun), client.NewSet(ids, begun)
 	check(traffic.CheckEmptyDatabaseAtStart(ctx, logger, endpoints, callers))
 
@@ -229,6 +237,19 @@ func countsOf(reports []report.ClientReport) (total counts) {
 		}
 	}
 	return total
+}
+
+func linearizableReads(reports []report.ClientReport, begun time.Time) []read {
+	reads := []read{}
+	for _, each := range reports {
+		for _, operation := range each.KeyValue {
+			request, response := operation.Input.(model.EtcdRequest), operation.Output.(model.MaybeEtcdResponse)
+			if request.Type == model.Range && request.Range.Revision == 0 && response.Error == "" {
+				reads = append(reads, read{uint64(response.MemberID), begun.Add(time.Duration(operation.Return)).UnixMilli()})
+			}
+		}
+	}
+	return reads
 }
 
 func check(err error) {

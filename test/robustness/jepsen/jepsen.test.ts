@@ -32,6 +32,7 @@ describe("npm run jepsen", () => {
     expect(run!.operations.ok).toBeGreaterThan(50);
     expect(Object.values(run!.faults).reduce((sum, count) => sum + count, 0)).toBeGreaterThan(0);
     expect(run!.rareEvents["snapshot install"]).toBeGreaterThan(0);
+    expect(run!.rareEvents["read at a follower"]).toBeGreaterThan(0);
     for (const guarantee of [
       "linearizability",
       "operations succeed while a quorum is connected",
@@ -43,6 +44,18 @@ describe("npm run jepsen", () => {
     expect(operationsOf(records).length).toBe(run!.operations.invoked! + 2); // and the final write and read
     expect(readFileSync(join(out, "seed-11-mix", "history.jsonl"), "utf8")).toBe(readFileSync(exported, "utf8"));
     expect(readFileSync(run!.report, "utf8")).toContain('class="fault-band"');
+  });
+
+  test("reads at followers and at learners are linearizable", { tags: ["nightly"] }, async () => {
+    const faults = "partition,leader isolation,leader pause,kill,leadership transfer";
+    const { stdout, stderr } = await jepsen(
+      ...["--autopilot", "--nodes", "4", "--seconds", "20", "--workload", "kv", "--faults", faults],
+      ...["--seed", "3", "--out", temporaryDir(), "--json"],
+    );
+    const [run] = (JSON.parse(stdout) as { runs: RunSummary[] }).runs;
+    expect(run!.ok, stderr).toBe(true);
+    expect(run!.rareEvents["read at a follower"]).toBeGreaterThan(0);
+    expect(run!.rareEvents["read at a learner"]).toBeGreaterThan(0);
   });
 
   test.each([

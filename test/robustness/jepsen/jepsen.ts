@@ -6,6 +6,7 @@
 import { existsSync, mkdirSync } from "node:fs";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/crc32.ts";
+import { formatId } from "../../../src/base/ids.ts";
 import { prng, type RandomSource } from "../../../src/base/prng.ts";
 import { Client } from "../../../src/client/client.ts";
 import { type Clock, sleep } from "../../../src/platform/clock.ts";
@@ -28,7 +29,7 @@ import { withFragment } from "../framework/fragment.ts";
 import { errorsAsViolations, LOADS, type Load, NEEDS_FULL_HISTORY } from "../framework/loads.ts";
 import { type CustomFault, Nemesis } from "../framework/nemesis.ts";
 import type { RunSummary } from "../framework/report.ts";
-import { KvWorkload, toKeyValue } from "../framework/workloads/kv.ts";
+import { type Call, KvWorkload, toKeyValue } from "../framework/workloads/kv.ts";
 import { ROOT_USER } from "../framework/workloads/permissions.ts";
 import { TURN_WORKLOADS, type TurnWorkload } from "../framework/workloads/turns.ts";
 import { WatchWorkload } from "../framework/workloads/watches.ts";
@@ -37,6 +38,8 @@ import { canMount, ProcessCluster, TRAILING_ENTRIES } from "./process-cluster.ts
 
 export interface JepsenOptions {
   readonly nodes: number;
+  /** Three members vote, and the others are standbys: learners that serve linearizable reads. */
+  readonly autopilot: boolean;
   readonly seconds: number;
   /** Names from `JEPSEN_FAULTS`. Faults that this machine does not allow are skipped, with the reason. */
   readonly faults: readonly string[];
@@ -118,7 +121,7 @@ export const MEMBER_FLAGS: readonly string[] = [
 ];
 
 export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
-  const { nodes, seed, dir } = options;
+  const { nodes, autopilot, seed, dir } = options;
   const clock = new NodeClock();
   const begun = clock.now();
   let isOver = false;
@@ -133,10 +136,11 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   };
   const random = (label: string): RandomSource => prng((seed ^ crc32(encodeUtf8(label))) >>> 0);
   const history = new History<RunRecord>();
-  const { kinds, skipped, faketime, smallDisks } = allowed(options.faults, dir, nodes);
+  const { kinds, skipped, faketime, smallDisks } = allowed(options.faults, dir, { nodes, autopilot });
   const roles = new Map<string, string>();
   const cluster = new ProcessCluster({
     nodes,
+    autopilot,
     dir,
     main: options.main,
     clock: time,
@@ -230,7 +234,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
       for (const [i, name] of named.entries()) {
         const mine = Array.from({ length: workers }, (_, w) => w).filter((w) => w % named.length === i);
         // Every other worker uses only one member, so that each member gets requests in every state.
-        const own = await Promise.all(mine.map((w) => open(w % 2 === 0 ? urls : [urls[w % urls.length]!])));
+        const own = await Promise.all(mine.map((w) => open(w % 2 === 0 ? urls : [urls[(w >> 1) % urls.length]!])));
         const turn = TURN_WORKLOADS[name];
         if (turn !== undefined) turns.push(turn);
         kvs.push(
@@ -238,7 +242,7 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
             clock: time,
             random: random(name),
             history,
-            calls: own.map((client) => (request, call) => client.request(request, call)),
+            calls: own.map((client) => countingReads(client, cluster, time)),
             thinkMs: THINK_MS,
             firstProcess: kvs.length * workers,
             ...(turn === undefined ? {} : { turn: turn.turn() }),
@@ -342,11 +346,11 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
   return { summary, history };
 }
 
-/** Which of the requested faults this machine and this number of members allow. */
+/** Which of the requested faults this machine and this cluster allow. */
 export function allowed(
   requested: readonly string[],
   dir: string,
-  nodes: number,
+  { nodes, autopilot }: Pick<JepsenOptions, "nodes" | "autopilot">,
 ): {
   readonly kinds: readonly string[];
   readonly skipped: Readonly<Record<string, string>>;
@@ -362,6 +366,8 @@ export function allowed(
   if (requested.includes("disk full") && !smallDisks)
     skipped["disk full"] = "no small file system can be mounted (needs root)";
   if (requested.includes("snapshot catch-up") && nodes < 3) skipped["snapshot catch-up"] = "needs three members";
+  if (requested.includes("membership change") && autopilot)
+    skipped["membership change"] = "the autopilot would remove a temporary member";
   return { kinds: requested.filter((kind) => skipped[kind] === undefined), skipped, faketime, smallDisks };
 }
 
@@ -407,6 +413,15 @@ export function customFaults(cluster: ProcessCluster): Readonly<Record<string, C
       begin("");
       end((await cluster.forceSnapshot(5 * ELECTION_MS)) ? "" : "none was installed in time");
     },
+  };
+}
+
+function countingReads(client: Client, cluster: ProcessCluster, clock: Clock): Call {
+  return async (request, options) => {
+    const response = await client.request(request, options);
+    if (request.kind === "range" && request.serializable !== true)
+      cluster.countRead(formatId(response.header.memberId), clock.wallNow());
+    return response;
   };
 }
 

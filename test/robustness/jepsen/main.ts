@@ -11,10 +11,11 @@ import { writeRunFolder } from "../framework/run-folder.ts";
 import { JEPSEN_FAULTS, jepsen, LONE_WORKLOADS, MIXED_WORKLOADS } from "./jepsen.ts";
 
 const USAGE = `usage: npm run jepsen -- [--seconds 60] [--nodes 3] [--faults all|none|A,B] [--workload mix|all|A,B]
-         [--seed N] [--out DIR] [--history FILE] [--json] [--from DIR]
+         [--seed N] [--out DIR] [--history FILE] [--json] [--from DIR] [--autopilot]
        npm run crash -- [--rounds 20] [--writers 50] [--all] [--nodes 3] [--out DIR] [--json]
   crash: the preset --crash. Kills the leader (--all: every member) in each round, while clients write
   --from: a checkout of an older release with its build. Members run it until they are restarted
+  --autopilot: with --nodes 4 or 5. Three members vote, and the others are standbys, which serve reads as learners
   faults: ${JEPSEN_FAULTS.join(", ")}
   workloads: ${MIXED_WORKLOADS.join(", ")}, which run together (mix);
     ${LONE_WORKLOADS.join(", ")}, each of which runs alone; all is mix and then each of these
@@ -51,6 +52,7 @@ async function main(): Promise<number> {
         out: { type: "string" },
         history: { type: "string" },
         from: { type: "string" },
+        autopilot: { type: "boolean", default: false },
         crash: { type: "boolean", default: false },
         rounds: { type: "string" },
         writers: { type: "string" },
@@ -61,13 +63,15 @@ async function main(): Promise<number> {
     USAGE,
   );
   const seconds = whole(values.seconds, "seconds", 1, 86_400);
-  const nodes = whole(values.nodes, "nodes", 1, 7);
+  const { autopilot } = values;
+  const nodes = autopilot ? whole(values.nodes, "nodes", 4, 5) : whole(values.nodes, "nodes", 1, 7);
   const seed = values.seed === undefined ? randomInt(0x1_0000_0000) : seedOf(values.seed);
   const { rounds = "20", writers = "50", all = false } = values;
   const crash = values.crash ? { rounds: count(rounds, "rounds"), writers: count(writers, "writers"), all } : undefined;
   if (crash === undefined && (values.rounds ?? values.writers ?? values.all) !== undefined) {
     throw new Error("--rounds, --writers and --all are options of npm run crash");
   }
+  if (crash !== undefined && autopilot) throw new Error("--autopilot is an option of npm run jepsen");
   const faults =
     crash !== undefined || values.faults === "none"
       ? []
@@ -97,7 +101,7 @@ async function main(): Promise<number> {
     const replay =
       crash !== undefined
         ? `npm run crash -- --rounds ${rounds} --writers ${writers} --nodes ${nodes}${all ? " --all" : ""}`
-        : `npm run jepsen -- --seconds ${seconds} --nodes ${nodes} --faults ${quoted(values.faults)} --workload ${workloads.join(",")} --seed ${seed}`;
+        : `npm run jepsen -- --seconds ${seconds} --nodes ${nodes} --faults ${quoted(values.faults)} --workload ${workloads.join(",")} --seed ${seed}${autopilot ? " --autopilot" : ""}`;
     say(replay);
     const out = join(
       values.out ?? join(root, ".jepsen"),
@@ -107,6 +111,7 @@ async function main(): Promise<number> {
     rmSync(data, { recursive: true, force: true });
     const { summary, history } = await jepsen({
       nodes,
+      autopilot,
       seconds: Math.ceil(seconds / runs.length),
       faults,
       workloads,
@@ -129,6 +134,8 @@ async function main(): Promise<number> {
     const { ok: done, failed, unknown } = summary.operations as Record<string, number>;
     say(`  ${done} operations (${failed} rejected, ${unknown} unknown), faults ${JSON.stringify(summary.faults)}`);
     say(`  ${summary.rareEvents["snapshot install"] ?? 0} snapshots installed`);
+    const reads = Object.entries(summary.rareEvents).filter(([event]) => event.startsWith("read at"));
+    for (const [event, times] of reads) say(`  ${times} x linearizable ${event}`);
     say(`  ${join(out, "report.html")}`);
     if (!summary.ok) say(replay);
     results.push({ ...summary, report: join(out, "report.html") });

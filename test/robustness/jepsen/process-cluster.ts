@@ -122,6 +122,8 @@ export class ProcessCluster implements FaultControls {
   readonly #children = new Set<ChildProcess>();
   readonly #ids = new Map<string, string>();
   readonly #statusOf = new Map<string, { readonly role: Role; readonly term: number }>();
+  /** By member id: the changes of its role that the polls have seen, with their wall clock times. */
+  readonly #roleChanges = new Map<string, { readonly at: number; readonly role: Role | "learner" }[]>();
   readonly #applied = new Map<string, number>();
   readonly #paused = new Set<string>();
   readonly #full = new Set<string>();
@@ -218,6 +220,15 @@ export class ProcessCluster implements FaultControls {
   /** One leads, and all have applied the same entries. */
   get converged(): boolean {
     return this.isLed && new Set(this.#names.map((name) => this.#applied.get(name))).size === 1;
+  }
+
+  /**
+   * Counts a linearizable read that this member has served, by its role at that wall clock time: as "read at a follower",
+   * "read at a learner", and so on.
+   */
+  countRead(id: string, at: number): void {
+    const role = this.#roleChanges.get(id)?.findLast((change) => change.at <= at)?.role;
+    if (role !== undefined) this.counters.count(`read at a ${role}`);
   }
 
   async until(holds: () => boolean, limitMs: number): Promise<boolean> {
@@ -678,12 +689,19 @@ export class ProcessCluster implements FaultControls {
       const { leader, raftTerm, raftAppliedIndex, stateHash, header } = status;
       const role = leader === undefined ? "candidate" : leader === header.memberId ? "leader" : "follower";
       this.#statusOf.set(name, { role, term: raftTerm });
+      this.#recordRole(formatId(header.memberId), status.isLearner ? "learner" : role);
       this.#applied.set(name, raftAppliedIndex);
       this.#options.onRole(name, role, raftTerm);
       this.hashes.add({ member: name, time: this.#options.clock.now(), applied: raftAppliedIndex, stateHash });
     } catch {
       this.#statusOf.delete(name); // busy, starting or going down: the next round retries
     }
+  }
+
+  #recordRole(id: string, role: Role | "learner"): void {
+    const changes = this.#roleChanges.get(id) ?? [];
+    if (changes.at(-1)?.role !== role)
+      this.#roleChanges.set(id, [...changes, { at: this.#options.clock.wallNow(), role }]);
   }
 
   /** The largest set of members that run and reach each other both ways. */
@@ -698,8 +716,10 @@ export class ProcessCluster implements FaultControls {
       if (some.length <= best.length) continue;
       if (some.every((a) => some.every((b) => a === b || this.#reaches(a, b)))) best = some;
     }
-    // A learner may already be promoted, so the quorum counts it.
-    const quorum = Math.floor(this.#names.length / 2) + 1;
+    // A learner may already be promoted, so the quorum counts it. With the autopilot, any three members may be the
+    // voters, so only one member may be missing.
+    const { length } = this.#names;
+    const quorum = this.#options.autopilot === true ? length - 1 : Math.floor(length / 2) + 1;
     const text = `${best.join()} ${quorum}`;
     if (text === this.#healthText) return;
     this.#healthText = text;
