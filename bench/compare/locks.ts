@@ -1,14 +1,13 @@
 /** Locks and puts with a TTL: throughput, round trips between distant members, and a long queue. */
-import { FaultProxy } from "../../test/robustness/jepsen/proxy.ts";
 import type { Contender } from "./cluster.ts";
 import type { Benchmark, Comparison } from "./comparison.ts";
+import { ROUND_TRIP_MS, withDistantClusters } from "./distant.ts";
 import { runLoad } from "./load.ts";
 import { type Case, KEYS, LOAD_COLUMNS, loadBenchmark, oneRound, roundSeconds } from "./loads.ts";
 import { QUORATE } from "./quorate.ts";
 
 /** Long enough that no key expires while another contender is measured. */
 const TTL_SECONDS = 3_600;
-const ROUND_TRIP_MS = 20;
 /** The rounds of a short queue have this many handovers. */
 const HANDOVERS_MIN = 2_000;
 /** Only for the estimate of the duration. */
@@ -98,39 +97,26 @@ const distance: Benchmark = {
     roundSeconds({ ...comparison.sizes, ...distantRound(comparison) }),
   run: async (comparison) => {
     const { scratch, sizes, progress } = comparison;
-    const proxy = new FaultProxy();
-    proxy.set("out", "in", { delayMs: ROUND_TRIP_MS / 2 });
-    proxy.set("in", "out", { delayMs: ROUND_TRIP_MS / 2 });
-    const distant = withLocks(comparison).map(
-      (each): Contender => ({
-        ...each,
-        start: (own, name, nodes) => each.start(own, name, nodes, (port) => proxy.route("out", "in", port)),
-      }),
-    );
     const round = distantRound(comparison);
-    try {
-      await comparison.withClusters(distant, 3, async (running) => {
-        for (const { of, load } of Object.values(DISTANCE_CASES)) {
-          for (let i = 0; i < sizes.rounds; i++) {
-            for (const { contender, cluster } of running) {
-              const { opsPerSecond, p50Ms, errors } = await runLoad(scratch, contender, cluster, {
-                ...load(),
-                ...round,
-              });
-              // Contending tasks take turns, so the time between two of them is that of a handover.
-              const roundTrips = (load().clients === 1 ? p50Ms : 1_000 / opsPerSecond) / ROUND_TRIP_MS;
-              comparison.add("distance", of, contender.name, { roundTrips, errors });
-              progress?.done(
-                roundSeconds({ ...sizes, ...round }),
-                `${contender.name}, ${of}: ${roundTrips.toFixed(2)} round trips`,
-              );
-            }
+    await withDistantClusters(comparison, withLocks(comparison), async (running) => {
+      for (const { of, load } of Object.values(DISTANCE_CASES)) {
+        for (let i = 0; i < sizes.rounds; i++) {
+          for (const { contender, cluster } of running) {
+            const { opsPerSecond, p50Ms, errors } = await runLoad(scratch, contender, cluster, {
+              ...load(),
+              ...round,
+            });
+            // Contending tasks take turns, so the time between two of them is that of a handover.
+            const roundTrips = (load().clients === 1 ? p50Ms : 1_000 / opsPerSecond) / ROUND_TRIP_MS;
+            comparison.add("distance", of, contender.name, { roundTrips, errors });
+            progress?.done(
+              roundSeconds({ ...sizes, ...round }),
+              `${contender.name}, ${of}: ${roundTrips.toFixed(2)} round trips`,
+            );
           }
         }
-      });
-    } finally {
-      await proxy.close();
-    }
+      }
+    });
   },
 };
 

@@ -24,6 +24,7 @@ import { type Benchmark, Comparison, type Sizes } from "./comparison.ts";
 import { embedded } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
+import { follower } from "./follower.ts";
 import { growth } from "./growth.ts";
 import { idle } from "./idle.ts";
 import { kubernetes } from "./kubernetes.ts";
@@ -39,6 +40,7 @@ import { start } from "./start.ts";
 const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
   ...lockBenchmarks,
+  follower,
   kubernetes,
   coldStart,
   start,
