@@ -49,8 +49,10 @@ spec:
     - type: Resource
       resource: { name: cpu, target: { type: Utilization, averageUtilization: 70 } }
   behavior:
-    # Kubernetes ranks the pods once for each step. A larger step may empty one node, and leave two voters on another.
     scaleDown:
+      # Without a quorum, no pod is ready, so all look idle. By default, the autoscaler would remove voters five minutes into an outage.
+      stabilizationWindowSeconds: 1800
+      # Kubernetes ranks the pods once for each step. A larger step may empty one node, and leave two voters on another.
       policies:
         - { type: Pods, value: 1, periodSeconds: 15 }
 ---
@@ -81,8 +83,26 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: { app: web }
-          # Counts only the pods of one release. Otherwise most rollouts end with two voters on one node. Needs Kubernetes 1.27.
+          # Counts only the pods of one release. Otherwise most rollouts end with two voters on one node.
           matchLabelKeys: [pod-template-hash]
+      # Spreads each release over the availability zones. Needs Kubernetes 1.31.
+      # A second spread constraint would turn the first one off for nodes without a zone.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: { app: web }
+                matchLabelKeys: [pod-template-hash]
+            # Otherwise a node without a zone would attract the pods of those that have one.
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app: web }
+                matchLabelKeys: [pod-template-hash]
       containers:
         - name: web
           image: web-service
@@ -106,6 +126,9 @@ spec:
             requests: { cpu: 250m, memory: 512Mi }
             # The store's default quota follows this limit.
             limits: { memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           # A replica without a quorum is alive. Restarting it would not help.
           livenessProbe:
             httpGet: { path: /healthz, port: http }

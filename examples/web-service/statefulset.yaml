@@ -48,6 +48,13 @@ spec:
   metrics:
     - type: Resource
       resource: { name: cpu, target: { type: Utilization, averageUtilization: 70 } }
+  behavior:
+    scaleDown:
+      # Without a quorum, no pod is ready, so all look idle. By default, the autoscaler would remove voters five minutes into an outage.
+      stabilizationWindowSeconds: 1800
+      # After a rollout, the pods that go first may have all copies of the data. One at a time, they can hand it over.
+      policies:
+        - { type: Pods, value: 1, periodSeconds: 15 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -79,8 +86,34 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
+          # Only a StatefulSet's pods have an index. So the pods of kubernetes.yaml do not count while you change over.
           labelSelector:
             matchLabels: { app: web }
+            matchExpressions: [{ key: apps.kubernetes.io/pod-index, operator: Exists }]
+      # web-0 to web-2 always run, and their volumes keep them where they first start. So they avoid each other's zone and node.
+      # A second spread constraint would turn the first one off for nodes without a zone. Needs Kubernetes 1.28.
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: { app: web }
+                  matchExpressions: [{ key: apps.kubernetes.io/pod-index, operator: In, values: ["0", "1", "2"] }]
+            - weight: 50
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app: web }
+                  matchExpressions: [{ key: apps.kubernetes.io/pod-index, operator: In, values: ["0", "1", "2"] }]
+            # The other pods avoid those three too. Without this term, they would all crowd a fourth node.
+            - weight: 50
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: { app: web }
+                  matchExpressions: [{ key: apps.kubernetes.io/pod-index, operator: Exists }]
       containers:
         - name: web
           image: web-service
@@ -104,6 +137,9 @@ spec:
             requests: { cpu: 250m, memory: 512Mi }
             # The store's default quota follows this limit.
             limits: { memory: 512Mi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           # A replica without a quorum is alive. Restarting it would not help.
           livenessProbe:
             httpGet: { path: /healthz, port: http }
