@@ -78,9 +78,10 @@ interface PodObject {
 const hasReady = (conditions: readonly Condition[] = []): boolean =>
   conditions.some(({ type, status }) => type === "Ready" && status === "True");
 
-/** Reads through `kubectl proxy`, which is much cheaper than a `kubectl` for each poll. */
-async function get<T>(path: string): Promise<T> {
-  const response = await fetch(`http://127.0.0.1:8001/api/v1/${path}`);
+/** Calls the API server through `kubectl proxy`, which is much cheaper than a `kubectl` for each poll. */
+export async function api<T>(path: string, method: string = "GET", body?: object): Promise<T> {
+  const request = body && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
+  const response = await fetch(`http://127.0.0.1:8001/api/v1/${path}`, { method, ...request });
   if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
   return (await response.json()) as T;
 }
@@ -123,7 +124,7 @@ export class Cluster {
   }
 
   async pods(): Promise<Pod[]> {
-    const { items } = await get<{ items: PodObject[] }>("namespaces/default/pods");
+    const { items } = await api<{ items: PodObject[] }>("namespaces/default/pods");
     return items.map(({ metadata, spec, status }) => ({
       name: metadata.name,
       uid: metadata.uid,
@@ -171,18 +172,19 @@ export class Cluster {
     await this.#addMachine();
   }
 
-  /** Drops the pods' packets for this port during `act`, as a wrong NetworkPolicy does. */
-  async withBlockedPort(port: number, act: () => Promise<void>): Promise<void> {
+  /** Drops the pods' packets for this port during `act`, as a wrong NetworkPolicy does. With `ip`, only those from and to that pod. */
+  async withBlockedPort(port: number, act: () => Promise<void>, ip: string = "0.0.0.0/0"): Promise<void> {
     const onAll = (command: string) => Promise.all(this.machines.map((machine) => machine.nft(command)));
-    this.note(`port ${port} is blocked`);
-    await onAll(`table ip blocked { chain pods { type filter hook forward priority 0; tcp dport ${port} drop; }; }`);
+    this.note(`port ${port} is blocked for ${ip}`);
+    const rules = ["saddr", "daddr"].map((side) => `ip ${side} ${ip} tcp dport ${port} drop;`).join(" ");
+    await onAll(`table ip blocked { chain pods { type filter hook forward priority 0; ${rules} }; }`);
     await act();
     await onAll("delete table ip blocked");
     this.note(`port ${port} is open`);
   }
 
   async #isReady(node: string): Promise<boolean> {
-    const { status } = await get<{ status: { conditions?: Condition[] } }>(`nodes/${node}`);
+    const { status } = await api<{ status: { conditions?: Condition[] } }>(`nodes/${node}`);
     return hasReady(status.conditions);
   }
 
@@ -216,7 +218,8 @@ export class Cluster {
       `--conntrack-max-per-core 0 --oom-score-adj ${oomScore()}`,
     );
     await this.#serveMetrics();
-    await until("pods can be created", () => get("namespaces/default/serviceaccounts/default"));
+    await until("pods can be created", () => api("namespaces/default/serviceaccounts/default"));
+    await sh("kubectl label namespace default pod-security.kubernetes.io/enforce=restricted");
   }
 
   #writeFiles(): void {
@@ -261,12 +264,7 @@ export class Cluster {
     );
     await until("the API server is ready", () => sh("kubectl get --raw /readyz"));
     const common = "--kubeconfig kubeconfig --leader-elect=false --secure-port 0";
-    this.#spawn(
-      "kube-controller-manager",
-      `${common} --root-ca-file apiserver.crt --flex-volume-plugin-dir /run/flex`,
-      // By default, the autoscaler waits five minutes before its first step down.
-      "--horizontal-pod-autoscaler-downscale-stabilization 1s",
-    );
+    this.#spawn("kube-controller-manager", `${common} --root-ca-file apiserver.crt --flex-volume-plugin-dir /run/flex`);
     this.#spawn("kube-scheduler", common);
     this.#spawn("kubectl", "proxy");
     this.#spawn("coredns");

@@ -10,6 +10,31 @@ import { CACHE } from "./programs.ts";
 const OCI = "application/vnd.oci.image";
 /** This release works until somebody sets the flag `crash`. Then it exits, also after each restart. */
 const CRASH = 'setInterval(() => flags?.current.get("crash") && process.exit(1), 100);\n';
+/**
+ * While the flag `hold` is set, each replica wants one more lock. The example's own jobs end when a write fails. This one
+ * makes no call, so only the lock itself can end it in a partition. Its hold ends with its last successful check, because a busy
+ * machine may delay the next one.
+ */
+const HOLD = `let holding;
+async function hold({ assertHeld, fencingToken }) {
+  log("hold started", { user: "held", fencingToken });
+  let time = Date.now();
+  try {
+    while (flags.current.get("hold")) {
+      const now = Date.now();
+      assertHeld();
+      time = now;
+      await sleep(50);
+    }
+  } finally {
+    log("hold stopped", { user: "held", fencingToken, time });
+  }
+}
+setInterval(() => {
+  if (!flags?.current.get("hold")) return;
+  holding ??= withLock(client, "locks/held", hold, { ttl: 10 }).catch(() => {}).then(() => (holding = undefined));
+}, 500);
+`;
 /** Most files of the packages. Each node unpacks each file. */
 const UNUSED = ["dist-types", "dist-es", "*.d.ts", "*.map", "*.md"].map((pattern) => `--exclude=${pattern}`);
 
@@ -67,7 +92,7 @@ export function buildImages(dir: string): void {
   const web = configOf("examples/web-service/Dockerfile");
   image("pause:1", { User: "65535", Cmd: ["/bin/sleep", "inf"] }, [base]);
   image("quorate:latest", configOf("deploy/Dockerfile"), layers);
-  image("web-service:latest", web, [...layers, serverLayer("works", "")]);
+  image("web-service:latest", web, [...layers, serverLayer("works", HOLD)]);
   image("web-service:crashes", web, [...layers, serverLayer("crashes", CRASH)]);
 }
 

@@ -20,6 +20,9 @@ export interface Cost {
   readonly pauseMs: number;
 }
 
+/** The most that an event may cost. */
+export type Limits = Omit<Cost, "acknowledged">;
+
 const USERS = ["ada", "bob"];
 /** So that each lock is contended. */
 const CALLERS_PER_USER = 2;
@@ -38,8 +41,8 @@ export class Load {
     this.#note = note;
   }
 
-  /** Runs `event` under load. Rejects unless each deposit counts once, and no lock had two holders. */
-  async during(event: () => Promise<void>): Promise<Cost> {
+  /** Runs `event` under load. Rejects unless each deposit counts once, no lock had two holders, and the cost is within `limits`. */
+  async during(event: () => Promise<void>, limits: Limits): Promise<Cost> {
     const times = new Map(USERS.map((user) => [user, [] as number[]]));
     let failed = 0;
     let isStopping = false;
@@ -73,7 +76,10 @@ export class Load {
     await until("each deposit is acknowledged", async () => callers === 0);
     await this.#check();
     const pauses = [...times.values()].flatMap((each) => each.slice(1).map((time, i) => time - each[i]!));
-    return { acknowledged: [...times.values()].flat().length, failed, pauseMs: Math.round(Math.max(...pauses)) };
+    const cost = { acknowledged: [...times.values()].flat().length, failed, pauseMs: Math.round(Math.max(...pauses)) };
+    if (cost.failed > limits.failed || cost.pauseMs > limits.pauseMs)
+      throw new Error(`the event has cost ${JSON.stringify(cost)}, but its limits are ${JSON.stringify(limits)}`);
+    return cost;
   }
 
   async #check(): Promise<void> {

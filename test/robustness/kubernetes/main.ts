@@ -1,7 +1,8 @@
 /**
  * `npm run test:kubernetes`: takes the three manifests through rollouts and faults on a real Kubernetes, under load. An event
- * fails if an acknowledged deposit does not count exactly once, if a lock has two holders, or if the pods do not become
- * ready again. Each manifest has a cluster of its own, and they run side by side. At last, it prints what each event has cost.
+ * fails if an acknowledged deposit does not count exactly once, if a lock has two holders, if the pods do not become
+ * ready again, or if too many requests fail or wait. Each manifest has a cluster of its own, and they run side by side. At last,
+ * it prints what each event has cost.
  *
  * It needs root on Debian 12, iproute2 and micromamba. Elsewhere, it says what is missing, and is skipped.
  *

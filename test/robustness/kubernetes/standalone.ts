@@ -12,6 +12,8 @@ import {
   drainEachNode,
   KUBERNETES_PAGE,
   loseNode,
+  ONE_POD_LOST,
+  outage,
   restart,
   type Suite,
 } from "./suite.ts";
@@ -85,4 +87,5 @@ export const STANDALONE: Suite = {
       await cluster.readyPods(3);
     },
   },
+  limits: { "dead-node": ONE_POD_LOST, "all-pods-deleted": outage(60) },
 };

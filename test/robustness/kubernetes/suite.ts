@@ -2,7 +2,7 @@
 import { ok } from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import type { Cluster } from "./cluster.ts";
-import type { Bank } from "./load.ts";
+import type { Bank, Limits } from "./load.ts";
 
 export const KUBERNETES_PAGE = "docs/operations/kubernetes.md";
 
@@ -10,7 +10,19 @@ export const KUBERNETES_PAGE = "docs/operations/kubernetes.md";
 export interface Suite {
   deploy(cluster: Cluster): Promise<Bank>;
   readonly events: Readonly<Record<string, (cluster: Cluster) => Promise<void>>>;
+  /** For the events that may cost more than `NO_OUTAGE`. */
+  readonly limits: Readonly<Record<string, Limits>>;
 }
+
+/** An idle machine has no failed request. On a busy one, the Service may still send a few to a pod that has stopped. */
+export const NO_OUTAGE: Limits = { failed: 25, pauseMs: 15_000 };
+/**
+ * The Service sends a third of the requests to a silent pod, for up to a minute. Both callers of an account may wait there
+ * for 25 seconds.
+ */
+export const ONE_POD_LOST: Limits = { failed: 250, pauseMs: 35_000 };
+/** All requests may fail for so long. The callers make up to ten a second. */
+export const outage = (seconds: number): Limits => ({ failed: 10 * seconds, pauseMs: 1_000 * seconds });
 
 /** The first block of commands after the text `after` in a page, with `values` for its placeholders. */
 export function commandsOf(page: string, after: string, values: Readonly<Record<string, string>> = {}): string {

@@ -1,5 +1,5 @@
 /** The two manifests of examples/web-service. */
-import { equal, ok } from "node:assert/strict";
+import { equal, notEqual, ok } from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { type IncomingMessage, request } from "node:http";
@@ -9,6 +9,7 @@ import type { Role } from "../../../src/index.ts";
 import type { LogEvent } from "../replicas/platform.ts";
 import { type Cluster, type Pod, S3_ENV } from "./cluster.ts";
 import type { Bank } from "./load.ts";
+import { checkPlacement } from "./placement.ts";
 import { until } from "./shell.ts";
 import {
   assertNoPermissionWarning,
@@ -16,6 +17,8 @@ import {
   drainEachNode,
   KUBERNETES_PAGE,
   loseNode,
+  ONE_POD_LOST,
+  outage,
   restart,
   type Suite,
 } from "./suite.ts";
@@ -50,16 +53,23 @@ function bankOf(cluster: Cluster): Bank {
   return {
     deposit: (user, id) => balanceOf("POST", user, { "idempotency-key": id }),
     balance: (user) => balanceOf("GET", user),
-    holds: () =>
-      cluster.logs.read().flatMap((lines) => {
-        const events = lines
-          .filter(({ text }) => text.startsWith('{"time"'))
-          .map(({ process, text }): LogEvent => ({ ...JSON.parse(text), process }));
-        // A process that dies logs no end of its holds. It has run at least until its last line.
-        return events.concat(events.slice(-1).map((last) => ({ ...last, event: "killed" })));
-      }),
+    holds: () => eventsOf(cluster),
   };
 }
+
+/** What the service has logged. Each `process` contains the uid of its pod. */
+function eventsOf(cluster: Cluster): LogEvent[] {
+  return cluster.logs.read().flatMap((lines) => {
+    const events = lines
+      .filter(({ text }) => text.startsWith('{"time"'))
+      .map(({ process, text }): LogEvent => ({ ...JSON.parse(text), process }));
+    // A process that dies logs no end of its holds. It has run at least until its last line.
+    return events.concat(events.slice(-1).map((last) => ({ ...last, event: "killed" })));
+  });
+}
+
+const setFlag = (name: string, value: boolean): Promise<object> =>
+  call("PUT", `http://web/flags/${name}`, {}, String(value));
 
 async function deploy(cluster: Cluster, file: string): Promise<Bank> {
   const variables = Object.entries({ ...S3_ENV, QUORATE_SECRET: randomUUID() });
@@ -87,10 +97,53 @@ async function assertOneVoterPerNode(cluster: Cluster): Promise<void> {
   equal(new Set(nodes).size, 3, `the voters are on ${nodes.join(", ")}`);
 }
 
+/** The autoscaler then goes to `count` pods, without waiting half an hour. */
+async function setMinReplicas(cluster: Cluster, count: number): Promise<void> {
+  const spec = { minReplicas: count, behavior: { scaleDown: { stabilizationWindowSeconds: 0 } } };
+  await cluster.run(`kubectl patch hpa web --patch '${JSON.stringify({ spec })}'`);
+}
+
 /** The autoscaler takes the steps. */
 async function scale(cluster: Cluster, count: number): Promise<void> {
-  await cluster.run(`kubectl patch hpa web --patch '{"spec":{"minReplicas":${count}}}'`);
+  await setMinReplicas(cluster, count);
   await settled(cluster, count);
+}
+
+/** Removes all but three pods in one step. */
+async function scaleDownByHand(cluster: Cluster, kind: Kind): Promise<void> {
+  await setMinReplicas(cluster, 3);
+  await until("three pods are left", async () => {
+    // A step that the autoscaler has begun may undo the command.
+    await cluster.run(`kubectl scale ${kind} web --replicas 3`);
+    return (await cluster.pods()).length === 3;
+  });
+}
+
+/** Of the StatefulSet's six pods, those that a scale-down removes get a quorum. Each deleted voter gives its vote away. */
+async function moveQuorumToAddedPods(cluster: Cluster): Promise<void> {
+  await until("two of the added pods vote", async () => {
+    const stay = (await settled(cluster, 6)).filter(({ name }) => name < "web-3");
+    if (stay.length > 1) await cluster.run(`kubectl delete pod ${stay[0]!.name}`);
+    return stay.length <= 1;
+  });
+}
+
+/** The holder of a lock keeps running, but reaches no other replica. The load checks that it stops before its successor starts. */
+async function partitionHolder(cluster: Cluster): Promise<void> {
+  const holderAmong = (pods: readonly Pod[]): Promise<Pod> =>
+    until(`one of ${pods.map(({ name }) => name).join(", ")} holds the lock`, async () => {
+      const starts = eventsOf(cluster).filter(({ event }) => event === "hold started");
+      return pods.find(({ uid }) => starts.some(({ process }) => process.includes(uid)));
+    });
+  const pods = await settled(cluster, 3);
+  await setFlag("hold", true);
+  const holder = await holderAmong(pods);
+  const others = pods.filter((pod) => pod !== holder);
+  await cluster.withBlockedPort(7401, async () => void (await holderAmong(others)), holder.ip);
+  await settled(cluster, 3);
+  await until("the flag is cleared", () => setFlag("hold", false));
+  // In the logs, the hold of a process that has died ends early.
+  equal((await cluster.pods()).find(({ uid }) => uid === holder.uid)?.restarts, holder.restarts, "the holder has died");
 }
 
 async function threeRollouts(cluster: Cluster, kind: Kind): Promise<void> {
@@ -102,11 +155,10 @@ async function threeRollouts(cluster: Cluster, kind: Kind): Promise<void> {
 
 /** A release is rolled out, and later crashes on all pods. The user follows the guide. */
 async function crashingRelease(cluster: Cluster, kind: Kind, count: number): Promise<void> {
-  const setFlag = (value: boolean) => call("PUT", "http://web/flags/crash", {}, String(value));
   await cluster.run(`kubectl set image ${kind}/web web=web-service:crashes && kubectl rollout status ${kind}/web`);
   const voters = await settled(cluster, count);
   // The pod may crash before it responds.
-  await setFlag(true).catch(() => {});
+  await setFlag("crash", true).catch(() => {});
   await until("the voters crash again and again, and no pod is ready", async () => {
     const pods = await cluster.pods();
     const looping = pods.filter(({ uid, restarts }) => restarts > 0 && voters.some((voter) => voter.uid === uid));
@@ -116,14 +168,14 @@ async function crashingRelease(cluster: Cluster, kind: Kind, count: number): Pro
   await cluster.run(commandsOf(PRODUCTION_PAGE, after, { OLD: "web-service" }));
   await cluster.run(`kubectl rollout status ${kind}/web`);
   await settled(cluster, count);
-  await until("the flag is cleared", () => setFlag(false));
+  await until("the flag is cleared", () => setFlag("crash", false));
 }
 
 /** The cluster loses its quorum, and then all its pods. So it cannot seal its data. */
 async function deletePodsWithoutQuorum(cluster: Cluster): Promise<void> {
   // The quorum is lost long before the next regular upload is due. So the bucket lacks this write, and the deposits beside it.
   await cluster.nextUpload();
-  await call("PUT", "http://web/flags/last-write", {}, "true");
+  await setFlag("last-write", true);
   await cluster.withBlockedPort(7401, async () => {
     await sleep(BLOCKED_MS);
     await cluster.run("kubectl delete pod -l app=web");
@@ -139,6 +191,7 @@ export const DEPLOYMENT: Suite = {
   deploy: (cluster) => deploy(cluster, "kubernetes.yaml"),
   events: {
     "three-rollouts": (cluster) => threeRollouts(cluster, "deployment"),
+    "partitioned-holder": partitionHolder,
     async "dead-node"(cluster) {
       await loseNode(cluster, (await leaderOf(cluster)).node!);
       await assertOneVoterPerNode(cluster);
@@ -147,8 +200,8 @@ export const DEPLOYMENT: Suite = {
     async "crashing-release-of-eight"(cluster) {
       await scale(cluster, 8);
       await crashingRelease(cluster, "deployment", 8);
-      await cluster.run("kubectl scale deployment web --replicas 3");
-      await scale(cluster, 3);
+      await scaleDownByHand(cluster, "deployment");
+      await settled(cluster, 3);
     },
     async "scale-up-and-down"(cluster) {
       await scale(cluster, 8);
@@ -172,6 +225,14 @@ export const DEPLOYMENT: Suite = {
       const flags = await until("the flags are readable", () => call<object>("GET", "http://web/flags"));
       ok("last-write" in flags, "the recovery has lost the last write");
     },
+    placement: (cluster) => checkPlacement(cluster, "kubernetes.yaml"),
+  },
+  limits: {
+    "partitioned-holder": ONE_POD_LOST,
+    "dead-node": ONE_POD_LOST,
+    "crashing-release": outage(90),
+    "crashing-release-of-eight": outage(150),
+    "pods-deleted-without-quorum": outage(180),
   },
 };
 
@@ -194,17 +255,41 @@ export const STATEFULSET: Suite = {
       await cluster.run(`kubectl delete pvc/data-${name} pod/${name}`);
       await assertOneVoterPerNode(cluster);
     },
+    async "rollout-of-six-and-scale-down"(cluster) {
+      await scale(cluster, 6);
+      await restart(cluster, "statefulset/web");
+      await moveQuorumToAddedPods(cluster);
+      await scale(cluster, 3);
+      await assertOneVoterPerNode(cluster);
+    },
+    // After the event above, the added pods find the volumes of former voters.
     async "scale-up-onto-old-volumes"(cluster) {
       await scale(cluster, 6);
-      // Each deleted voter gives its vote away.
-      await until("two of the added pods vote", async () => {
-        const stay = (await settled(cluster, 6)).filter(({ name }) => name < "web-3");
-        if (stay.length > 1) await cluster.run(`kubectl delete pod ${stay[0]!.name}`);
-        return stay.length <= 1;
-      });
-      await scale(cluster, 3);
+      await scaleDownByHand(cluster, "statefulset");
+      await settled(cluster, 3);
+    },
+    async "voters-removed-in-an-outage"(cluster) {
       await scale(cluster, 6);
-      await scale(cluster, 3);
+      await moveQuorumToAddedPods(cluster);
+      await cluster.withBlockedPort(7401, async () => {
+        // The autoscaler would do the same, but it ignores unready pods that are younger than five minutes.
+        await scaleDownByHand(cluster, "statefulset");
+        await until("a pod advises to raise minReplicas", async () => {
+          const asked = (await cluster.pods()).map(({ ip }) => call("GET", `http://${ip}:8080/readyz`).catch(String));
+          return (await Promise.all(asked)).some((response) => String(response).includes("minReplicas"));
+        });
+      });
+      await cluster.run(commandsOf(KUBERNETES_PAGE, "## A lost quorum", { COUNT: "6" }));
+      await settled(cluster, 6);
+      await scaleDownByHand(cluster, "statefulset");
+      await settled(cluster, 3);
+    },
+    async "new-secret"(cluster) {
+      const secret = () => cluster.run("kubectl exec web-0 -- sh -c 'echo $QUORATE_SECRET'");
+      const old = await secret();
+      await cluster.run(commandsOf(PRODUCTION_PAGE, "### A new secret"));
+      await settled(cluster, 3);
+      notEqual(await secret(), old);
     },
     async "pods-deleted-without-quorum"(cluster) {
       await deletePodsWithoutQuorum(cluster);
@@ -214,5 +299,13 @@ export const STATEFULSET: Suite = {
       await changeManifest(cluster, "From the StatefulSet to the Deployment");
       await changeManifest(cluster, "From the Deployment to the StatefulSet");
     },
+    placement: (cluster) => checkPlacement(cluster, "statefulset.yaml"),
+  },
+  limits: {
+    "dead-node": ONE_POD_LOST,
+    "crashing-release": outage(90),
+    "voters-removed-in-an-outage": outage(120),
+    "new-secret": outage(60),
+    "pods-deleted-without-quorum": outage(150),
   },
 };

@@ -2,6 +2,7 @@
 import { inspect } from "node:util";
 import { Cluster, type Folders } from "./cluster.ts";
 import { type Cost, Load } from "./load.ts";
+import { NO_OUTAGE } from "./suite.ts";
 import { SUITES } from "./suites.ts";
 
 export interface Task {
@@ -26,7 +27,7 @@ try {
   for (const event of events) {
     cluster.note(`== ${event}`);
     const begun = performance.now();
-    const cost = await load.during(() => suite.events[event]!(cluster));
+    const cost = await load.during(() => suite.events[event]!(cluster), suite.limits[event] ?? NO_OUTAGE);
     report({ cost, seconds: Math.round((performance.now() - begun) / 1_000) });
   }
 } catch (error) {
