@@ -273,6 +273,41 @@ export function messageOf(error: unknown): string {
   }
 }
 
+/** The direct causes of an error, also those of an `AggregateError`, and of the `SuppressedError` of `await using`. */
+export function causesOf(error: Error): readonly unknown[] {
+  const { errors, suppressed } = error as { readonly errors?: unknown; readonly suppressed?: unknown };
+  return Array.isArray(errors) ? errors : [suppressed ?? error.cause];
+}
+
+/** Causes can form a cycle, and an `AggregateError` can have thousands. */
+const CHAIN_MAX = 8;
+
+/** An error, and then those of its direct and indirect causes that are errors or strings. */
+export function errorChainOf(error: unknown): readonly unknown[] {
+  const chain = new Set([error]);
+  for (const each of chain) {
+    for (const cause of isError(each) ? causesOf(each) : [])
+      if ((isError(cause) || typeof cause === "string") && chain.size < CHAIN_MAX) chain.add(cause);
+  }
+  return [...chain];
+}
+
+/** The message and the stack of an error and of its causes, for a log. No other fields, which may have credentials. */
+export function stackOf(error: unknown): string {
+  const textOf = (each: unknown): string => {
+    const [message, stack] = [messageOf(each), isError(each) ? each.stack : undefined];
+    if (typeof stack !== "string") return message;
+    // Only V8 begins a stack with the message, and the message may have changed since.
+    return stack.includes(message) ? stack : `${message}\n${stack}`;
+  };
+  try {
+    return errorChainOf(error).map(textOf).join("\nCaused by: ");
+  } catch {
+    // An application's error can have a getter that throws.
+    return messageOf(error);
+  }
+}
+
 /** The error for a request that exceeds `limit` bytes. */
 export function tooLarge(bytes: number, limit: number): StoreError {
   const message = `${ERRORS.REQUEST_TOO_LARGE.message}: it has ${bytes} bytes, and at most ${limit} are allowed`;

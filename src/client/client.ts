@@ -221,6 +221,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       sessions: new OpenSessions(options.clock, warn),
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
       waitingLocks: options.waitingLocks,
+      shardMetrics: () => this.#metrics.shards(),
       warn,
       warnOnce(message, kind) {
         if (warned.has(kind)) return;
@@ -567,7 +568,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * Returns this client's metrics in the Prometheus text format, for your application's `/metrics` endpoint: call
    * latency (`quorate_client_request_duration_seconds`) and failed calls by error code (`quorate_client_errors_total`),
    * for each kind of request. Lease renewals appear as `leaseKeepAlive`. Reads that the embedded member serves
-   * synchronously are not counted.
+   * synchronously are not counted. `withShards` adds its held shards (`quorate_client_shards_held`) and its failed runs
+   * (`quorate_client_shard_runs_failed_total`).
    *
    * @example
    * const body = `${await registry.metrics()}\n${client.metrics()}`; // after the metrics of prom-client

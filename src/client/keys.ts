@@ -45,6 +45,7 @@ import {
 } from "./kv.ts";
 import type { Leases } from "./lease.ts";
 import { iterate } from "./loops.ts";
+import type { ShardMetrics } from "./metrics.ts";
 import type { OpenSessions } from "./open-sessions.ts";
 import { Txn } from "./txn.ts";
 import { reader, type Validator } from "./value-schema.ts";
@@ -81,6 +82,7 @@ export interface ClientHost {
   readonly isFallingBack: () => boolean;
   /** Undefined if lock calls have no budget, as in a browser. */
   readonly waitingLocks?: WaitingLocks | undefined;
+  readonly shardMetrics: () => ShardMetrics;
   /**
    * Reports a problem that no call can report: to the client's log, or else as a warning of the process. A problem that
    * can occur often needs a constant `kind`. Only one warning of a kind is reported in ten seconds. If the message
@@ -91,6 +93,8 @@ export interface ClientHost {
   readonly warnOnce: (message: string, kind: string) => void;
   /** Set by `simulate`, which needs to know who holds which lock. */
   readonly onAcquired?: ((lock: AcquiredLock) => void) | undefined;
+  /** Set by `simulate`, which fails a run if a shard's function has a bug. */
+  readonly onShardError?: ((shard: string, error: unknown) => void) | undefined;
 }
 
 /** A lock or a leadership that a client has just acquired. */

@@ -5,6 +5,12 @@ import { exponentialBuckets, Histogram } from "../base/histogram.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Result } from "../protocol/responses.ts";
 
+/** Of all calls of `withShards` on one client. */
+export interface ShardMetrics {
+  held: number;
+  failedRuns: number;
+}
+
 export class ClientCallMetrics {
   readonly #seconds = new Histogram(
     "quorate_client_request_duration_seconds",
@@ -16,8 +22,15 @@ export class ClientCallMetrics {
   /** Error counts by request kind and error code. */
   readonly #errors = new Map<string, Map<ErrorCode, number>>();
 
+  #shards: ShardMetrics | undefined;
+
   /** True after the first response. */
   hasResponses = false;
+
+  /** The text has these metrics only after the first call. */
+  shards(): ShardMetrics {
+    return (this.#shards ??= { held: 0, failedRuns: 0 });
+  }
 
   succeeded(request: Request, ms: number, result: Result): void {
     this.hasResponses = true;
@@ -37,7 +50,16 @@ export class ClientCallMetrics {
       [...codes].map(([code, count]): Sample => [`request="${kind}",code="${code}"`, count]),
     );
     const failed = metric("counter", "quorate_client_errors_total", "failed requests, by error code", errors);
-    return [this.#seconds.text(), failed].filter(hasSeries).join("");
+    return [this.#seconds.text(), failed, this.#shardsText()].filter(hasSeries).join("");
+  }
+
+  #shardsText(): string {
+    if (this.#shards === undefined) return "";
+    const { held, failedRuns } = this.#shards;
+    return (
+      metric("gauge", "quorate_client_shards_held", "shards of withShards that this client holds", held) +
+      metric("counter", "quorate_client_shard_runs_failed_total", "failed runs of a shard's function", failedRuns)
+    );
   }
 
   #count(kind: Request["kind"], code: ErrorCode): void {

@@ -1,11 +1,12 @@
-/** Shares out work among replicas. Each registers its list of shards, and campaigns for those that the hash gives it. */
-import { onceAborted } from "../base/abort.ts";
+/** Shares out work among replicas. Each registers its list of shards, and campaigns for those that it is assigned. */
+import { Cancellation, onceAborted } from "../base/abort.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, toHex, unshared } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
-import { forCaller, messageOf, StoreError } from "../base/errors.ts";
+import { forCaller, messageOf, StoreError, stackOf } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
 import { check, func, isObject, object, type Schema, seconds, signal, textOrBytes } from "../base/validate.ts";
 import { bytesOf, type StoredKeyValue } from "../client/kv.ts";
+import type { ShardMetrics } from "../client/metrics.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { prefixOf } from "../lock-queue/queue.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
@@ -16,13 +17,15 @@ import { putEphemeral } from "./ephemeral-key.ts";
 import { exclusiveValueOf, isAbortBy, type LeadershipOptions, type LockHandle, TTL, withLeadership } from "./lock.ts";
 import { closing } from "./session.ts";
 import {
-  Assignment,
+  assign,
   decodeRegistration,
   encodeRegistration,
+  hasOldReplicaLeft,
   REPLICA_ID_BYTES,
   type RegisteredReplica,
-  shardsOf,
+  settlingWith,
 } from "./shard-assignment.ts";
+import { copyOf, shardsOf, usableShardsOf } from "./shard-list.ts";
 
 type ShardsOptions = Omit<LeadershipOptions, "timeoutMs">;
 type ShardLists = Iterable<string> | AsyncIterable<Iterable<string>>;
@@ -47,18 +50,22 @@ const PAUSE_MS_MAX = 60_000;
  *
  * `shards` is a list of names, or an async iterable of such lists, each of which replaces the last one. If that iterable
  * ends, its last list stays. If it throws, so does this call. A list may be empty, and can have 4,096 names and 256 KiB.
+ * With equal lists, no replica gets over 1.2 times the average, or the average rounded up if that is more.
  *
  * `fn` must stop when its `signal` aborts, and fence its writes with `isOwner()`. When it ends, it runs again after a
- * second, and the lock stays held. Its errors are logged as warnings, and each doubles that pause, up to a minute.
+ * second, and the lock stays held. Each run has its own `signal`, which also aborts when the run ends. Errors of `fn` are
+ * logged as warnings, and each doubles that pause, up to a minute.
  *
- * A new replica gets its share after `ttl` seconds, so one that crashes sooner moves no shard. It does not wait for shards that
- * only new replicas list. The shards of a crashed replica move after `ttl` seconds.
+ * A new replica gets its share after `ttl` seconds, so one that crashes sooner moves no shard. It stops waiting if a replica
+ * leaves that has run for `ttl` seconds. It does not wait for shards that only new replicas list. The shards of a crashed
+ * replica move after `ttl` seconds.
  *
  * Resolves if `signal` aborts, and throws `CANCELLED` if the client closes. Waits out an outage and a full store, and throws
  * other errors, such as `PERMISSION_DENIED`. In each case, it first waits until all calls of `fn` have returned.
  *
- * Throws `INVALID_REQUEST` for a `value` that `acquireLock` rejects, and if the first list is a plain string, is too long,
- * or has an empty or malformed name. A later invalid list is only logged, and the last valid one stays.
+ * Throws `INVALID_REQUEST` for a `value` that `acquireLock` rejects, if the first list is a plain string, and if a fixed list
+ * is too long, or has an empty or malformed name. A list from an async iterable only loses such names, with a warning. If it
+ * is too long, its shortest names stay. If a later list is a plain string, the call warns, and keeps the previous one.
  *
  * @example
  * await withShards(client, "locks/tenants", ["ada", "bob"], async (tenant, { isOwner, signal }) => {
@@ -89,15 +96,24 @@ class ShardReplica {
   readonly #value: Uint8Array;
   readonly #slice: TimeSlice;
   readonly #context: ClientCallContext;
+  readonly #metrics: ShardMetrics;
+  /** All runs share this reason, because a stack trace for each would cost more than the rest of a run. */
+  readonly #runEnded = new StoreError("CANCELLED", { message: "quorate: this run of the shard's function has ended" });
   readonly #tasks = new Set<Promise<void>>();
   /** Why the call throws. Undefined after an abort. */
   #failure: { readonly error: unknown } | undefined;
   #hasRun = false;
+  #hasList = false;
+  /** The newest list of the async iterable, until its names are checked. */
+  #unreadList: readonly string[] | undefined;
   #shards: ReadonlySet<string> = new Set();
   #settled: readonly string[] = [];
-  #assignment = new Assignment([]);
-  /** Resolves at the next change of these three, and is then replaced. */
+  #hasRunForTtl = false;
+  #replicas: readonly RegisteredReplica[] = [];
+  /** Resolves at the next change of these four, and is then replaced. */
   #changed = deferred<void>();
+  /** The owner of each shard, and the registrations from which that follows. These may be older than `#replicas`. */
+  #assignment = { replicas: this.#replicas, owners: new Map() as ReadonlyMap<string, string> };
   /** A stopped shard stays here until its function has returned, so that it never runs twice in this call. */
   readonly #campaigns = new Map<string, AbortController>();
 
@@ -110,6 +126,7 @@ class ShardReplica {
     this.#ttl = ttl;
     this.#value = exclusiveValueOf(value ?? client.host.holder);
     this.#slice = TimeSlice.of(client.host.clock);
+    this.#metrics = client.host.shardMetrics();
     this.#context = new ClientCallContext(client, { signal });
     onceAborted(this.#context.cancellation, () => {
       if (signal?.aborted !== true) this.#failure ??= { error: forCaller(this.#context.ended, "unknown") };
@@ -119,15 +136,19 @@ class ShardReplica {
 
   async run(lists: ShardLists): Promise<void> {
     using context = this.#context;
-    if (!isAsync(lists)) this.#begin(lists);
+    if (!isAsync(lists)) this.#setShards(shardsOf(lists));
     else this.#spawn(() => this.#followLists(lists));
     await new Promise<void>((resolve) => onceAborted(context.cancellation, resolve));
     await Promise.all(this.#tasks);
     if (this.#failure !== undefined) throw this.#failure.error;
   }
 
-  #begin(list: Iterable<string>): void {
-    this.#shards = shardsOf(list);
+  /** The replica registers once it has its first list. */
+  #setShards(shards: ReadonlySet<string>): void {
+    this.#shards = shards;
+    this.#notify();
+    if (this.#hasList) return;
+    this.#hasList = true;
     this.#spawn(() => this.#keepRegistered());
     this.#spawn(() => this.#followReplicas());
     this.#spawn(() => this.#atEachChange(() => this.#rebalance()));
@@ -162,13 +183,22 @@ class ShardReplica {
     this.#changed = deferred();
   }
 
+  async #inSlices<T>(steps: Generator<void, T>): Promise<T> {
+    for (;;) {
+      if (this.#slice.isOver()) await this.#context.until(this.#slice.next());
+      const step = steps.next();
+      if (step.done) return step.value;
+    }
+  }
+
   async #followLists(lists: AsyncIterable<Iterable<string>>): Promise<void> {
     const iterator = lists[Symbol.asyncIterator]();
     const next = () => this.#context.until(Promise.resolve(iterator.next()));
     try {
       const first = await next();
       if (first.done) return;
-      this.#begin(first.value);
+      this.#unreadList = copyOf(first.value);
+      this.#spawn(() => this.#readLists());
       for (let list = await next(); !list.done; list = await next()) {
         this.#replaceList(list.value);
         if (this.#slice.isOver()) await this.#slice.next();
@@ -181,17 +211,36 @@ class ShardReplica {
   }
 
   #replaceList(list: Iterable<string>): void {
+    const isReading = this.#unreadList !== undefined;
     try {
-      this.#shards = shardsOf(list);
-      this.#notify();
+      // The iterable may reuse the list as soon as it is asked for the next one.
+      this.#unreadList = copyOf(list);
     } catch (error) {
       this.#client.host.warn(`${this.#who} keeps its last valid list: ${messageOf(error)}`, "invalid list", this.#who);
+      return;
+    }
+    if (!isReading) this.#spawn(() => this.#readLists());
+  }
+
+  /** Checks only the last list of a burst. A `ConfigWatcher` begins with one update for each key. */
+  async #readLists(): Promise<void> {
+    const { clock, warn } = this.#client.host;
+    const who = this.#who;
+    while (this.#unreadList !== undefined) {
+      await this.#context.until(new Promise<void>((resolve) => clock.defer(resolve)));
+      const list = this.#unreadList;
+      const { shards, invalidName, exceeded } = await this.#inSlices(usableShardsOf(list));
+      if (this.#unreadList === list) this.#unreadList = undefined;
+      if (invalidName !== undefined) warn(`${who} skips invalid names: ${invalidName}`, "invalid name", who);
+      if (exceeded !== undefined) warn(`${who} runs only ${shards.size} of its shards: ${exceeded}`, "long list", who);
+      this.#setShards(shards);
     }
   }
 
   async #keepRegistered(): Promise<void> {
     const [client, context] = [this.#client, this.#context];
-    const encode = (): string => encodeRegistration({ shards: this.#shards, settled: this.#settled });
+    const encode = (): string =>
+      encodeRegistration({ shards: this.#shards, settled: this.#settled, hasRunForTtl: this.#hasRunForTtl });
     let written: string | undefined;
     // Each attempt writes the newest list.
     const write = async <T>(attempt: (value: string, call: WaitOptions) => Promise<T>): Promise<T> => {
@@ -207,7 +256,8 @@ class ShardReplica {
     const lost = registration.signal;
     onceAborted(lost, () => this.#fail(lost.reason));
     const settling = client.host.clock.after(this.#ttl * 1_000, () => {
-      this.#settled = this.#assignment.settlingWith(this.#id, this.#shards);
+      this.#hasRunForTtl = true;
+      this.#settle();
       this.#notify();
     });
     try {
@@ -220,6 +270,10 @@ class ShardReplica {
     settling.cancel();
     // This does not wait for the functions, so each successor is in its queue when the lock is released.
     await awaitCleanup(client.host, registration.close(), context.cancellation);
+  }
+
+  #settle(): void {
+    if (this.#settled.length === 0) this.#settled = settlingWith(this.#replicas, this.#id, this.#shards);
   }
 
   async #followReplicas(): Promise<void> {
@@ -235,12 +289,18 @@ class ShardReplica {
     const open = (call: WaitOptions) => ConfigWatcher.open(client, prefix, parsed, { ...call, prefix: true, parse });
     await using replicas = await context.retry(open);
     for await (const _ of replicas.updates({ signal: context.signal })) {
-      this.#assignment = new Assignment([...replicas.current.values()].flat());
+      const before = this.#replicas;
+      this.#replicas = [...replicas.current.values()].flat();
+      if (hasOldReplicaLeft(before, this.#replicas)) this.#settle();
       this.#notify();
     }
   }
 
+  /** Acts on its result even if the registrations have changed meanwhile. Otherwise steady changes would starve it. */
   async #rebalance(): Promise<void> {
+    const replicas = this.#replicas;
+    if (replicas !== this.#assignment.replicas)
+      this.#assignment = { replicas, owners: await this.#inSlices(assign(replicas)) };
     for (const shard of new Set([...this.#campaigns.keys(), ...this.#shards])) {
       if (this.#slice.isOver()) await this.#slice.next();
       this.#startOrStop(shard);
@@ -249,7 +309,7 @@ class ShardReplica {
 
   #startOrStop(shard: string): void {
     // In a full store, the registration may still have a shard that was removed here.
-    const isOurs = this.#shards.has(shard) && this.#assignment.ownerOf(shard) === this.#id;
+    const isOurs = this.#shards.has(shard) && this.#assignment.owners.get(shard) === this.#id;
     if (!isOurs) this.#campaigns.get(shard)?.abort();
     else if (!this.#campaigns.has(shard)) this.#spawn(() => this.#campaign(shard));
   }
@@ -260,7 +320,10 @@ class ShardReplica {
     const name = this.#keyOf(encodeURIComponent(shard));
     const options = { ttl: this.#ttl, value: this.#value, signal: stop.signal };
     const schedule = { pauseMs: PAUSE_MS, runAt: -Infinity };
-    const lead = (leadership: LockHandle): Promise<void> => this.#repeat(shard, leadership, schedule);
+    const lead = (leadership: LockHandle): Promise<void> => {
+      this.#metrics.held += 1;
+      return this.#repeat(shard, leadership, schedule).finally(() => (this.#metrics.held -= 1));
+    };
     // The function may release its lock.
     while (!stop.signal.aborted) {
       try {
@@ -269,7 +332,7 @@ class ShardReplica {
         if (stop.signal.aborted) break;
         // Data in the queue of one shard would end the call of each owner in turn.
         if (!StoreError.is(error, "INVALID_REQUEST")) throw error;
-        this.#backOff(shard, schedule, error);
+        this.#backOff(shard, schedule, messageOf(error));
         await this.#context.pause(schedule.pauseMs, stop.signal);
       }
     }
@@ -279,8 +342,8 @@ class ShardReplica {
   }
 
   async #repeat(shard: string, leadership: LockHandle, schedule: Schedule): Promise<void> {
-    const { clock } = this.#client.host;
-    const [fn, { signal, session }] = [this.#fn, leadership];
+    const { clock, onShardError } = this.#client.host;
+    const { signal, session } = leadership;
     for (;;) {
       const waitMs = schedule.runAt - clock.now();
       if (waitMs > 0) await this.#context.pause(waitMs, signal);
@@ -288,24 +351,52 @@ class ShardReplica {
       if (!session.isAlive || signal.aborted) return;
       this.#hasRun = true;
       try {
-        await fn(shard, leadership);
+        await this.#runOnce(shard, leadership);
         schedule.pauseMs = PAUSE_MS;
       } catch (error) {
-        if (!isAbortBy(signal, error)) this.#backOff(shard, schedule, error);
+        if (!isAbortBy(signal, error)) {
+          this.#metrics.failedRuns += 1;
+          this.#backOff(shard, schedule, stackOf(error));
+          onShardError?.(shard, error);
+        }
       }
       schedule.runAt = clock.now() + schedule.pauseMs;
     }
   }
 
-  #backOff(shard: string, schedule: Schedule, error: unknown): void {
+  /** A lock can last for months. Its signal would keep the listeners of all runs, and a record of each `AbortSignal.any`. */
+  async #runOnce(shard: string, leadership: LockHandle): Promise<void> {
+    const [fn, { signal }, run] = [this.#fn, leadership, new Cancellation()];
+    const unsubscribe = onceAborted(signal, () => run.abort(() => signal.reason));
+    try {
+      await fn(shard, withSignalOf(run, leadership));
+    } finally {
+      unsubscribe();
+      run.abort(() => this.#runEnded);
+    }
+  }
+
+  #backOff(shard: string, schedule: Schedule, why: string): void {
     schedule.pauseMs = Math.min(2 * schedule.pauseMs, PAUSE_MS_MAX);
     const what = `the shard ${JSON.stringify(shard)} of ${this.#who}`;
-    this.#client.host.warn(`${what} has failed: ${messageOf(error)}`, "shard failed", what);
+    this.#client.host.warn(`${what} has failed: ${why}`, "shard failed", what);
   }
 
   #keyOf(suffix: string): Uint8Array {
     return unshared(concatBytes([this.#prefix, encodeUtf8(suffix)]));
   }
+}
+
+/** A view of the handle with another `signal`. Not a second handle: `withLeadership` would take its release for a loss. */
+function withSignalOf(run: Cancellation, leadership: LockHandle): LockHandle {
+  return new Proxy(leadership, {
+    get(target, key) {
+      if (key === "signal") return run.signal;
+      const value: unknown = Reflect.get(target, key);
+      // A proxy lacks the private fields that the methods use.
+      return typeof value === "function" ? value.bind(target) : value;
+    },
+  });
 }
 
 function isAsync(lists: ShardLists): lists is AsyncIterable<Iterable<string>> {

@@ -15,7 +15,9 @@ import { freeBlock } from "../support/ports.ts";
 built();
 
 const GUIDE = readFileSync("docs/guide/share-out-work.md", "utf8");
-const [SHARDS = "", ROOMS = ""] = [...GUIDE.matchAll(/^```ts\n(.*?)^```$/gms)].map(([, code]) => code);
+const [SHARDS = "", WATCHED = "", OWNER = "", ROOMS = ""] = [...GUIDE.matchAll(/^```ts\n(.*?)^```$/gms)].map(
+  ([, code]) => code,
+);
 const USAGE = SHARDS.replace(/^import .*/, "").replace("}, { signal }", "}, { signal, value: name }");
 
 let programs = 0;
@@ -36,6 +38,11 @@ function programOf(tenants: number, main: string, usage = USAGE): string[] {
   writeFileSync(file, code);
   onTestFinished(() => rmSync(file));
   return [file];
+}
+
+function compile(dir: string, ...files: string[]): Promise<string> {
+  const flags = ["--strict", "--skipLibCheck", "--module", "nodenext", "--target", "es2022", "--types", "node"];
+  return run(dir, process.execPath, join(ROOT, "node_modules/ts7/bin/tsc"), ...flags, ...files);
 }
 
 /** Each put adds one, so a cursor that has skipped or gone back differs from its version. */
@@ -97,9 +104,34 @@ test("the guide compiles in strict TypeScript, and each room has one owner", asy
     console.log(found.map((each) => typeof each).sort().join());
     await node.close();`;
   writeFileSync(join(dir, "rooms.mts"), rooms);
-  const flags = ["--strict", "--skipLibCheck", "--module", "nodenext", "--types", "node"];
-  await run(dir, process.execPath, join(ROOT, "node_modules/ts7/bin/tsc"), ...flags, "shards.mts", "rooms.mts");
+  await compile(dir, "shards.mts", "rooms.mts");
   expect(await run(dir, process.execPath, "rooms.mjs")).toBe("object,string\n");
+});
+
+test("the guide's list follows the keys, is polled once a minute, and shows the owner", async () => {
+  const [watched, owner] = [WATCHED, OWNER].map((code) => code.replace(/^import .*/gm, ""));
+  const dir = temporaryDir();
+  withPackages(dir, "quorate", "@types/node");
+  const code = `import assert from "node:assert/strict";
+    import { setTimeout as sleep } from "node:timers/promises";
+    import { ConfigWatcher, type LockHandle, lockStatus, withShards } from "quorate";
+    import { simulate } from "quorate/testing";
+    await simulate((sim) => {
+      const [address, polls] = ["web:80", new Array<string>()];
+      const pollOnce = async (tenant: string, _: LockHandle) => polls.push(tenant);
+      sim.machine("web", async ({ client, signal }) => { ${watched} });
+      sim.machine("admin", async ({ client }) => {
+        for (const tenant of ["", "ada", "org:42"]) await client.put("tenants/" + tenant, "{}");
+        await sleep(5_000);
+        await client.delete("tenants/ada");
+        ${owner}
+        assert.equal(owner, address);
+      });
+      sim.finally(() => assert.deepEqual(polls.sort(), ["ada", "org:42", "org:42"]));
+    }, { seeds: 1, faults: [], members: 1, durationMs: 90_000 });`;
+  writeFileSync(join(dir, "watched.mts"), code);
+  await compile(dir, "watched.mts");
+  expect(await run(dir, process.execPath, "watched.mjs")).toContain("passed");
 });
 
 /** Waits until each shard has one candidate, and these are the given replicas. Returns the keys of the locks. */
@@ -118,7 +150,7 @@ function settledOn(client: Client, names: readonly string[], count = 200) {
   return vi.waitFor(read, { timeout: 120_000, interval: 500 });
 }
 
-test("three real replicas share 200 shards, one more tenant moves none, and a kill moves only those of the dead one", {
+test("three real replicas share 200 shards, and few others move for one more tenant, or after a kill", {
   tags: ["nightly"],
   timeout: 600_000,
 }, async () => {
@@ -155,13 +187,17 @@ test("three real replicas share 200 shards, one more tenant moves none, and a ki
   for (const name of names) {
     const share = before.filter((lock) => lock.name === name).length;
     expect(share).toBeGreaterThanOrEqual(40);
-    expect(share).toBeLessThanOrEqual(95);
+    expect(share).toBeLessThanOrEqual(80);
   }
 
+  // A lock has a token of its own, unless its shard has stayed.
+  const moved = (from: typeof before, to: typeof before) =>
+    from.filter((lock) => !to.some(({ token }) => token === lock.token));
   for (const replica of replicas) replica.kill("SIGUSR2");
-  expect(await settledOn(client, names, 201)).toEqual(expect.arrayContaining(before));
+  const grown = await settledOn(client, names, 201);
+  expect(moved(before, grown).length).toBeLessThanOrEqual(6);
 
   replicas[0]!.kill("SIGKILL");
   const after = await settledOn(client, ["web2", "web3"], 201);
-  expect(after).toEqual(expect.arrayContaining(before.filter(({ name }) => name !== "web1")));
+  expect(moved(grown, after).filter(({ name }) => name !== "web1").length).toBeLessThanOrEqual(30);
 });

@@ -483,6 +483,7 @@ class LiveProgram implements Live<ToProgram, View> {
           isFallingBack: () => isOnEtcd,
           warn: () => {},
           warnOnce: () => {},
+          shardMetrics: () => ({ held: 0, failedRuns: 0 }),
         },
         request,
         watch: (key, options, prefix) =>

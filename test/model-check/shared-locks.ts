@@ -215,6 +215,7 @@ class LiveClient implements Live<ToClient, ClientState> {
           canFailOver: () => true,
           warn: () => {},
           warnOnce: () => {},
+          shardMetrics: () => ({ held: 0, failedRuns: 0 }),
         },
         request: this.#request,
         watch: (key, options, prefix) =>

@@ -1,7 +1,7 @@
 /** One start of a program on a simulated machine, until it crashes or the run ends. */
 import { type Abortable, onceAborted } from "../../base/abort.ts";
 import { concatBytes, toByteString } from "../../base/bytes.ts";
-import { isError, messageOf, StoreError } from "../../base/errors.ts";
+import { messageOf, StoreError } from "../../base/errors.ts";
 import { revision as toRevision } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
@@ -20,6 +20,7 @@ import type { HttpHost } from "../sandbox/http.ts";
 import { currentHost, Sandbox, type SandboxHost } from "../sandbox/sandbox.ts";
 import type { HostClock } from "../virtual-clock.ts";
 import type { ProcessWorld, SimulatedWorld } from "../world.ts";
+import { isAssertion } from "./errors.ts";
 import { delayOf, type Fault, type Trigger } from "./faults.ts";
 import { folderOf, type HeldLock, type Journal, keyText, nameOf, overlap, type Tenure, withoutIds } from "./journal.ts";
 import {
@@ -63,6 +64,8 @@ export interface ProcessOwner {
   onResponse(): void;
   /** An error has reached the top of the process. */
   onUncaught(process: Process, error: unknown): void;
+  /** A function of `withShards` has thrown. */
+  onShardError(process: Process, shard: string, error: unknown): void;
   /** The application has called `process.exit`. */
   onExit(process: Process, code: number): void;
   /** The process has called a client that belongs to another run. */
@@ -230,8 +233,7 @@ export class Process implements SandboxHost {
     const event =
       isRejection && events.listenerCount("unhandledRejection") > 0 ? "unhandledRejection" : "uncaughtException";
     // The application must not swallow the assertions of the test.
-    const isAssertion = isError(error) && (error.name === "AssertionError" || "matcherResult" in error);
-    if (isAssertion || events.listenerCount(event) === 0) {
+    if (isAssertion(error) || events.listenerCount(event) === 0) {
       this.owner.onUncaught(this, error);
       return;
     }
@@ -339,7 +341,10 @@ export class Process implements SandboxHost {
     // Synchronous reads of an embedded member would bypass `send`.
     seams.handleNow = () => undefined;
     this.#pending.add(() => !client.host.sessions.isEmpty);
-    Object.assign(client.host, { onAcquired: (lock: AcquiredLock) => this.#acquired(lock) });
+    Object.assign(client.host, {
+      onAcquired: (lock: AcquiredLock) => this.#acquired(lock),
+      onShardError: (shard: string, error: unknown) => this.isStopped || this.owner.onShardError(this, shard, error),
+    });
     return client;
   }
 

@@ -2,7 +2,7 @@
 
 import { jobWaitMsOf } from "../../autopilot/options.ts";
 import { fromByteString } from "../../base/bytes.ts";
-import { badConfig, isError, messageOf, StoreError } from "../../base/errors.ts";
+import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { revision as toRevision } from "../../base/ids.ts";
 import type { Client } from "../../client/client.ts";
 import type { ConnectionOptions } from "../../client/connection.ts";
@@ -24,6 +24,7 @@ import { type ProcessWorld, randomOf, SimulatedWorld } from "../world.ts";
 import { ArmedFaults } from "./arming.ts";
 import { NOT_SIMULATED } from "./checks.ts";
 import { timersOf } from "./coverage.ts";
+import { isBug, isCausedByFault } from "./errors.ts";
 import { checkTargets, type Fault, type Trigger } from "./faults.ts";
 import { HttpNetwork, type HttpOwner } from "./http.ts";
 import { Injector } from "./injector.ts";
@@ -514,6 +515,13 @@ export class Run implements ProcessOwner, HttpOwner {
     else process.hasReturned = true;
   }
 
+  onShardError({ name }: Process, shard: string, error: unknown): void {
+    if (!isBug(error)) return;
+    const what = `throws in the shard ${JSON.stringify(shard)}`;
+    const entry = this.journal.add(name, "process", `${what}: ${messageOf(error).split("\n", 1)[0]}`);
+    this.#fail({ check: "program", summary: `${name} ${what}: ${messageOf(error)}`, cause: error, entries: [entry] });
+  }
+
   onExit(process: Process, code: number): void {
     const { name } = process;
     if (name === TEST) return;
@@ -618,21 +626,4 @@ function forSharedModule(): Promise<never> | undefined {
   if (sharedLoad.current === undefined) return undefined;
   sharedLoad.current.opensStore = true;
   return new Promise(() => {});
-}
-
-/** These errors mean that the program's request is wrong, whatever the faults. */
-const MISTAKES: readonly string[] = ["INVALID_ARGUMENT", "PERMISSION_DENIED", "UNAUTHENTICATED"];
-
-const NETWORK_ERRORS: readonly unknown[] = ["ECONNRESET", "ECONNREFUSED", "ECONNABORTED", "ETIMEDOUT", "EPIPE"];
-
-/** Whether a correct program may get this error under faults, or when it is asked to stop. */
-function isCausedByFault(error: unknown, depth = 0): boolean {
-  if (StoreError.is(error)) return error.code === "KEY_NOT_FOUND" || !MISTAKES.includes(error.status);
-  if (!isError(error) || depth > 8) return false;
-  if (error.name === "AbortError" || error.name === "TimeoutError") return true;
-  if ("code" in error && NETWORK_ERRORS.includes(error.code)) return true;
-  // An `AggregateError`, or the `SuppressedError` of `await using`.
-  const { errors, suppressed } = error as { readonly errors?: unknown; readonly suppressed?: unknown };
-  const causes = Array.isArray(errors) ? errors : [suppressed ?? error.cause];
-  return causes.every((cause) => isCausedByFault(cause, depth + 1));
 }

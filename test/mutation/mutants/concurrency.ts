@@ -22,12 +22,17 @@ const scheduled = (name: string, id: string, what: string, ...edits: Edit[]): Mu
 });
 
 /** Breaks a rule of `withShards`. */
-const shards = (id: string, what: string, edit: Mutant["edits"][number], name: string): Mutant => ({
-  id: `shards-${id}`,
-  what,
-  edits: [edit],
-  probe: { kind: "rule", file: "test/robustness/simulation/shards.test.ts", name },
-});
+const shardsIn =
+  (file: string) =>
+  (id: string, what: string, edit: Edit, name: string): Mutant => ({
+    id: `shards-${id}`,
+    what,
+    edits: [edit],
+    probe: { kind: "rule", file, name },
+  });
+const shards = shardsIn("test/robustness/simulation/shards.test.ts");
+const quickShards = shardsIn("test/unit/concurrency/shards.test.ts");
+const assignment = shardsIn("test/unit/concurrency/shard-assignment.test.ts");
 
 /** Breaks a rule of `commitAndRelease`. Without the name of a unit test, the property test must find it. */
 const commit = (id: string, what: string, edit: Edit, name?: string): Mutant => ({
@@ -110,19 +115,19 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   shards(
     "unlisted",
     "a shard goes to a replica that does not list it",
-    { in: "highestHash", find: "shards.has(shard)", replace: "true" },
+    { in: "candidatesOf", find: "replica.shards.has(shard)", replace: "true" },
     "runs at once what only it lists",
   ),
   shards(
     "crash-loop",
     "a replica in a crash loop gets shards",
-    { in: "Assignment.ownerOf", find: "this.#settled", replace: "[]" },
+    { in: "candidatesOf", find: "found.length > 0", replace: "false" },
     "beside a crash loop",
   ),
   shards(
     "settles-alone",
     "the first replica that settles takes all shards",
-    { in: "Assignment.settlingWith", find: "replica.id !== id", replace: "false" },
+    { in: "settlingWith", find: "replica.id !== id", replace: "false" },
     "have started together",
   ),
   shards(
@@ -130,6 +135,54 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     "a removed shard goes on in a full store",
     { in: "ShardReplica.#startOrStop", find: "this.#shards.has(shard)", replace: "true" },
     "in a full store",
+  ),
+  shards(
+    "settles-late",
+    "a fast deploy gives the last old replica all shards",
+    { in: "hasOldReplicaLeft", find: "!present.has(id)", replace: "false" },
+    "a deploy within one TTL",
+  ),
+  shards(
+    "settles-after-any",
+    "a replica settles when one leaves that has not run for a TTL",
+    { in: "hasOldReplicaLeft", find: "hasRunForTtl &&", replace: "" },
+    "settles no other",
+  ),
+  assignment(
+    "unbounded",
+    "the hash alone picks the owner",
+    { in: "assign", find: "limitOf(shareOf(candidate))", replace: "Infinity" },
+    "exceeds the bound",
+  ),
+  assignment(
+    "tie",
+    "the highest shard wins a tie",
+    { in: "highestHashFirst", find: "a.shard < b.shard", replace: "a.shard > b.shard" },
+    "never change",
+  ),
+  quickShards(
+    "never-given-up",
+    "a replica keeps a shard that another one is assigned",
+    { in: "ShardReplica.#startOrStop", find: "this.#campaigns.get(shard)?.abort()", replace: "return" },
+    "gives up the shards",
+  ),
+  quickShards(
+    "returns-while-stopping",
+    "a shard that returns while it stops gets no owner",
+    { in: "ShardReplica.#campaign", find: "this.#startOrStop(shard);", replace: "" },
+    "returns while its function stops",
+  ),
+  quickShards(
+    "one-signal",
+    "all runs of a shard share one signal",
+    { in: "ShardReplica.#runOnce", find: "withSignalOf(run, leadership)", replace: "leadership" },
+    "its own signal",
+  ),
+  shardsIn("test/unit/testing/simulate-shards.test.ts")(
+    "bug-passes",
+    "simulate() passes a shard's function that has a bug",
+    { in: "ShardReplica.#repeat", find: "onShardError?.(shard, error);", replace: "" },
+    "a bug fails the run",
   ),
   {
     id: "q-same-name",

@@ -1,106 +1,58 @@
-/** `withShards` on virtual time. test/e2e/share-out-work.test.ts has real replicas. */
-import { EventEmitter, on } from "node:events";
+/** `withShards` on virtual time. test/unit/concurrency/shards.test.ts has the quick tests, and test/e2e/share-out-work.test.ts real replicas. */
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { onceAborted } from "../../../src/base/abort.ts";
 import { deferred } from "../../../src/base/deferred.ts";
-import { type Client, type LockHandle, lockStatus, op, withShards } from "../../../src/index.ts";
+import { lockStatus, op } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
-import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";
 import { budget } from "../../support/budget.ts";
-import { Stage } from "../../support/lock-member.ts";
 import { testSeed } from "../../support/seed.ts";
+import { expectEven, named, openShards, TTL_MS, untilAborted, type Work } from "../../support/shards.ts";
 
-type Work = (shard: string, leadership: LockHandle, client: Client) => unknown;
-
-const TTL_MS = 10_000;
-const named = (count: number): string[] => Array.from({ length: count }, (_, i) => `tenant${i}`);
-const untilAborted: Work = (_, { signal }) => new Promise<void>((resolve) => onceAborted(signal, resolve));
-
-async function open(seed = 1) {
-  const stage = await Stage.open(seed);
-  const { client: observer } = await stage.client();
-  const runs: { readonly shard: string; readonly replica: string; readonly from: number; to?: number }[] = [];
-  const warnings: string[] = [];
-  const urls = stage.cluster.names.map(SimulatedCluster.clientUrl);
-  let count = 0;
-
-  async function start(first: readonly string[], work = untilAborted) {
-    const name = `web${count++}`;
-    const client = await simulatedClient(stage.world, name, urls);
-    Object.assign(client.host, { warn: (message: string) => warnings.push(message) });
-    const [stop, source, host] = [new AbortController(), new EventEmitter(), stage.world.host(name)];
-    const fn = async (shard: string, leadership: LockHandle): Promise<void> => {
-      const run: (typeof runs)[number] = { shard, replica: name, from: stage.now };
-      runs.push(run);
-      try {
-        await work(shard, leadership, client);
-      } finally {
-        run.to = stage.now;
-      }
-    };
-    const call = withShards(client, "locks/t", on(source, "list"), fn, { signal: stop.signal, value: name });
-    const replica = {
-      name,
-      client,
-      host,
-      source,
-      list: first,
-      result: "running" as unknown,
-      stop: () => stop.abort(),
-      kill() {
-        host.kill("process");
-        for (const run of runs) if (run.replica === name) run.to ??= stage.now;
-      },
-      setList(list: readonly string[]) {
-        replica.list = list;
-        source.emit("list", ...list);
-      },
-    };
-    void call
-      .then(
-        () => "resolved",
-        (error: unknown) => error,
-      )
-      .then((result) => Object.assign(replica, { result }));
-    replica.setList(first);
-    return replica;
-  }
-
-  const running = () => runs.filter(({ to }) => to === undefined);
-  const runningShards = () =>
-    running()
-      .map(({ shard }) => shard)
-      .sort();
-  const runFor = (ms: number) => stage.world.runFor(ms);
-  async function startThree(shards: readonly string[]) {
-    const replicas = [];
-    for (let i = 0; i < 3; i++) {
-      replicas.push(await start(shards));
-      await runFor(1_000);
-    }
-    return replicas;
-  }
-  return { stage, observer, runs, warnings, start, startThree, running, runningShards, runFor };
-}
-
-test("no shard moves when replicas that have started together settle, for one more tenant, or beside a crash loop", async () => {
-  const { runs, start, startThree, running, runFor } = await open();
-  const replicas = await startThree(named(30));
+test("no shard moves when replicas that have started together settle, or beside a crash loop", async () => {
+  const { start, startThree, running, loadsOf, runFor } = await openShards();
+  const replicas = await startThree(named(6));
   const before = running();
-  expect([before.length, new Set(before.map(({ replica }) => replica)).size]).toEqual([30, 3]);
+  expect(loadsOf(replicas)).toEqual([2, 2, 2]);
   await runFor(TTL_MS);
-  for (const replica of replicas) replica.setList(named(31));
-  for (let i = 0; i < 6; i++) {
-    const looping = await start(named(31));
+  for (let i = 0; i < 8; i++) {
+    const looping = await start(named(6));
     await runFor(4_000);
     looping.kill();
   }
-  expect(running()).toEqual([...before, { ...runs.at(-1), shard: "tenant30" }]);
+  expect(running()).toEqual(before);
+});
+
+test("a deploy within one TTL spreads the shards over the new replicas", async () => {
+  const { start, startThree, loadsOf, runFor } = await openShards();
+  const replicas = await startThree(named(6));
+  await runFor(TTL_MS);
+  for (let i = 0; i < 3; i++) {
+    replicas.push(await start(named(6)));
+    await runFor(1_000);
+    replicas.shift()!.stop();
+    await runFor(1_000);
+    expect(loadsOf(replicas)).toEqual([2, 2, 2]);
+  }
+});
+
+test("a replica that has settled early, and leaves within its TTL, settles no other", async () => {
+  const { start, startThree, loadsOf, runFor } = await openShards();
+  const [old] = await startThree(named(6));
+  await runFor(TTL_MS);
+  const early = await start(named(6));
+  await runFor(1_000);
+  old!.stop();
+  await runFor(1_000);
+  const next = await start(named(6));
+  await runFor(1_000);
+  expect(loadsOf([early, next])).toEqual([2, 0]);
+  early.stop();
+  await runFor(1_000);
+  expect(loadsOf([early, next])).toEqual([0, 0]);
 });
 
 test("a new replica runs at once what only it lists, and gets its share after one TTL", async () => {
-  const { start, running, runningShards, runFor } = await open();
+  const { start, running, runningShards, runFor } = await openShards();
   await start(named(20));
   await runFor(TTL_MS + 1_000);
   const { name } = await start(named(25));
@@ -117,7 +69,7 @@ test.for([
   { by: "close", stepMs: 2_000 },
   { by: "abort", stepMs: 12_000 },
 ])("a rolling deploy idles no shard for three seconds: %o", async ({ by, stepMs }) => {
-  const { runs, start, startThree, runningShards, runFor } = await open();
+  const { runs, start, startThree, runningShards, runFor } = await openShards();
   const olds = await startThree(named(20));
   await runFor(TTL_MS);
   for (const old of olds) {
@@ -136,7 +88,7 @@ test.for([
 });
 
 test("it waits for space and for a quorum, and a removed shard stops at once in a full store", async () => {
-  const { stage, observer, warnings, start, runningShards, runFor } = await open();
+  const { stage, observer, warnings, start, runningShards, runFor } = await openShards();
   let free = await stage.fill(observer);
   const replica = await start(["a", "b"]);
   await runFor(5_000);
@@ -161,7 +113,7 @@ test("it waits for space and for a quorum, and a removed shard stops at once in 
 });
 
 test("errors double the pause up to a minute, a success resets it, and the lock stays", async () => {
-  const { runs, warnings, start, runFor } = await open();
+  const { runs, warnings, start, runFor } = await openShards();
   const tokens = new Set<number>();
   await start(["a"], (_, { fencingToken }) => {
     tokens.add(fencingToken);
@@ -173,20 +125,23 @@ test("errors double the pause up to a minute, a success resets it, and the lock 
   expect(warnings).toEqual(Array(7).fill(expect.stringMatching(/"a".*the tenant is down/)));
 });
 
-test("an invalid later list and an unreadable registration only warn", async () => {
-  const { stage, observer, warnings, start, runningShards, runFor } = await open();
+test("an invalid name and an unreadable registration only warn", async () => {
+  const { stage, observer, warnings, start, runningShards, runFor } = await openShards();
   await stage.settle(observer.put("locks/t/@replicas/other", "{"));
-  (await start(["a/b"])).setList(["c", ""]);
+  await start(["a/b", ""]);
   await runFor(1_000);
   expect(runningShards()).toEqual(["a/b"]);
-  expect(warnings).toEqual([expect.stringContaining("last valid list"), expect.stringContaining("@replicas/other")]);
+  expect(warnings).toEqual([
+    expect.stringContaining("skips invalid names"),
+    expect.stringContaining("@replicas/other"),
+  ]);
   expect((await stage.settle(lockStatus(observer, "locks/t/a%2Fb"))).holders[0]?.kv.text()).toBe("web0");
 });
 
 test.for(["abort", "close", "error of the list"])(
   "at the %s, it waits for its function, and leaves nothing",
   async (end) => {
-    const { stage, observer, start, runFor } = await open();
+    const { stage, observer, start, runFor } = await openShards();
     const [done, error] = [deferred<void>(), new Error("the database is down")];
     const replica = await start(["a"], () => done.promise);
     await runFor(1_000);
@@ -204,7 +159,7 @@ test.for(["abort", "close", "error of the list"])(
 );
 
 test("data in the queue of one shard, or a throw of any value, stops no other shard", async () => {
-  const { stage, observer, warnings, start, runningShards, runFor } = await open();
+  const { stage, observer, warnings, start, runningShards, runFor } = await openShards();
   await stage.settle(observer.put("locks/t/b/cursor", "1"));
   await start(["a", "b", "c"], (shard, ...rest) =>
     shard === "c" ? Promise.reject(Object.create(null)) : untilAborted(shard, ...rest),
@@ -217,7 +172,7 @@ test("data in the queue of one shard, or a throw of any value, stops no other sh
 });
 
 test("an abort at any time of the start leaves no key", async () => {
-  const { stage, observer, start, runFor } = await open();
+  const { stage, observer, start, runFor } = await openShards();
   for (let ms = 0; ms < 60; ms += 2) {
     const replica = await start(named(2));
     await runFor(ms);
@@ -228,23 +183,6 @@ test("an abort at any time of the start leaves no key", async () => {
       0,
     ]);
   }
-});
-
-test("a function that ignores its signal keeps its lock, gets a warning, and does not run twice", async () => {
-  const { runs, warnings, start, runFor } = await open();
-  const done = deferred<void>();
-  const replica = await start(["a"], () => done.promise);
-  await runFor(1_000);
-  replica.setList([]);
-  await runFor(1_000);
-  replica.setList(["a"]);
-  await runFor(28_000);
-  expect(warnings).toEqual([]);
-  await runFor(2_000);
-  expect([runs.length, warnings]).toEqual([1, [expect.stringMatching(/"locks\/t\/a" has ignored its aborted signal/)]]);
-  done.resolve();
-  await runFor(500);
-  expect(runs).toHaveLength(2);
 });
 
 const STEP = fc.record({
@@ -267,9 +205,10 @@ const advance: Work = async (shard, { isOwner, signal }, client) => {
   }
 };
 
-test("no cursor skips or goes back, and three TTLs after the last change, exactly the listed shards run once", async () => {
-  const property = fc.asyncProperty(fc.nat(), fc.array(STEP, { minLength: 1, maxLength: 12 }), async (seed, steps) => {
-    const { stage, observer, start, runningShards, runFor } = await open(seed);
+test("no cursor skips or goes back, and three TTLs after the last change, the listed shards run once, and evenly", async () => {
+  const STEPS = fc.array(STEP, { minLength: 1, maxLength: 12 });
+  const property = fc.asyncProperty(fc.nat(), STEPS, fc.nat(12), async (seed, steps, count) => {
+    const { stage, observer, start, runningShards, loadsOf, runFor } = await openShards(seed);
     const live = [await start(named(3), advance), await start(named(4), advance)];
     for (const { action, which, list, ms } of steps) {
       const replica = live[which % live.length];
@@ -283,6 +222,13 @@ test("no cursor skips or goes back, and three TTLs after the last change, exactl
     await runFor(3 * TTL_MS - (steps.at(-1)!.action === "pause" ? 0 : steps.at(-1)!.ms));
     expect(live.map(({ result }) => result)).toEqual(live.map(() => "running"));
     expect(runningShards()).toEqual([...new Set(live.flatMap(({ list }) => list))].sort());
+
+    for (const replica of live) replica.setList(named(count));
+    await runFor(TTL_MS / 2);
+    if (live.length > 0) {
+      expect(runningShards()).toEqual(named(count).sort());
+      expectEven(loadsOf(live), count);
+    }
     const { kvs } = await stage.settle(observer.get("cursors/", { prefix: true }));
     expect(kvs.map((kv) => kv.json())).toEqual(kvs.map(({ version }) => version));
   });

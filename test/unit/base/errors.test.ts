@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { fail, InvariantError } from "../../../src/base/assert.ts";
 import { deferred } from "../../../src/base/deferred.ts";
-import { ERRORS, type ErrorCode, StoreError } from "../../../src/base/errors.ts";
+import { ERRORS, type ErrorCode, StoreError, stackOf } from "../../../src/base/errors.ts";
 
 describe("StoreError", () => {
   test("takes message and status from the table, and defaults to the outcome rejected", () => {
@@ -82,4 +82,17 @@ describe("deferred", () => {
     broken.reject(new Error("no"));
     await expect(broken.promise).rejects.toThrow("no");
   });
+});
+
+test("stackOf has each cause once, and only a few of them, and never throws", () => {
+  const messagesOf = (error: unknown): string[] =>
+    stackOf(error)
+      .replace(/\n +at .*/g, "")
+      .split("\nCaused by: ");
+  const cyclic = new Error("a");
+  cyclic.cause = new AggregateError([cyclic, "c", { no: "error" }], "b");
+  expect(messagesOf(cyclic)).toEqual(["Error: a", "AggregateError: b", "c"]);
+  expect(messagesOf(new AggregateError(Array.from({ length: 100 }, () => new Error("a"))))).toHaveLength(8);
+  expect(stackOf(Object.assign(new Error("down"), { stack: "poll@app.js:1" }))).toBe("down\npoll@app.js:1");
+  expect(stackOf(Object.defineProperty(new Error("a"), "cause", { get: () => expect.fail("no cause") }))).toBe("a");
 });
