@@ -49,6 +49,12 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     { in: "RetryQueue.#takeTurns", find: "at(-1)", replace: "at(0)" },
     "a call with time left",
   ),
+  turns(
+    "cancelled-stays",
+    "a cancelled retry stays in the queue",
+    { in: "RetryQueue.add", find: "this.#waiting.delete(retry);", replace: "" },
+    "a retry that is cancelled",
+  ),
   {
     id: "c-retries-unknown-writes",
     catalogue: ["B43"],

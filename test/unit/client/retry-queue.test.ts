@@ -2,9 +2,11 @@
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
+import { RetryQueue } from "../../../src/client/retry-queue.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import type { WatchReceiver } from "../../../src/protocol/channel.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
+import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import { defaultResponse, type Member, PUT, responseOf, Script } from "./scripted.ts";
 
 const PATIENT = { timeoutMs: 60_000 };
@@ -183,4 +185,19 @@ test("a dead endpoint is dialed at most twice a second, and is found when it is 
   const backAt = script.world.clock.now();
   await script.settle(puts);
   expect(script.world.clock.now() - backAt).toBeLessThan(1_100);
+});
+
+test.each([
+  ["during its backoff", 10],
+  ["while it waits for its turn", 0],
+])("a retry that is cancelled %s never runs, and leaves no timer", (_, backoffMs) => {
+  const clock = new VirtualClock();
+  const queue = new RetryQueue(clock);
+  // These use up the turns that were saved up.
+  for (const other of times(100, () => queue.add(0, () => {}))) other.cancel();
+  let runs = 0;
+  queue.add(backoffMs, () => void (runs += 1)).cancel();
+  expect(clock.nextTime()).toBeUndefined();
+  queue.release();
+  expect(runs).toBe(0);
 });
