@@ -128,7 +128,8 @@ async function suites(): Promise<void> {
   try {
     const args = [
       "run",
-      "--reporter=default",
+      // The longer suites list each file as it ends, so that the log of a run that hangs shows how far it got.
+      isAll || isNamed ? "--reporter=default" : "--reporter=./scripts/quiet-reporter.ts",
       "--reporter=json",
       `--outputFile.json=${file}`,
       ...filters,
