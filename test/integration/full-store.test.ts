@@ -1,20 +1,14 @@
 /** What the application of a full store sees, and the way out as the docs print it. */
 import { readFileSync } from "node:fs";
 import { transformSync } from "esbuild";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, test } from "vitest";
 import { type Client, Node, StoreError, withLock } from "../../src/index.ts";
 import { failure } from "../support/failure.ts";
+import { processWarnings } from "../support/warnings.ts";
 
 const [, WAY_OUT] = /^```ts\n([\s\S]*?)^```$/m.exec(readFileSync("docs/operations/configuration.md", "utf8"))!;
 const { code } = transformSync(`return async (client) => { ${WAY_OUT} }`, { loader: "ts" });
 const wayOut: (client: Client) => Promise<void> = new Function("StoreError", code)(StoreError);
-
-function processWarnings(): string[] {
-  const warnings: string[] = [];
-  const spy = vi.spyOn(process, "emitWarning").mockImplementation((warning) => void warnings.push(String(warning)));
-  onTestFinished(() => spy.mockRestore());
-  return warnings;
-}
 
 async function fill(client: Client, from: number, to: number): Promise<void> {
   for (let i = from; i < to; i++) await client.put(`seen/${i}`, "v".repeat(10_000));

@@ -15,6 +15,7 @@ import { type Isolation, stm } from "../../../src/concurrency/stm.ts";
 import * as quorate from "../../../src/index.ts";
 import { failure, member } from "../../support/lock-member.ts";
 import { openNode } from "../../support/node.ts";
+import { processWarnings } from "../../support/warnings.ts";
 
 type Case = readonly [string, string, string, (client: Client, session: Session) => Promise<unknown>];
 
@@ -167,6 +168,7 @@ const TABLE: readonly Case[] = [
 
 describe("invalid input to the concurrency primitives", () => {
   test.each(TABLE)("%s: %s", async (_name, code, message, ask) => {
+    const warnings = processWarnings();
     const { client } = await member();
     const session = await Session.open(client, { ttl: 30 });
     const before = await client.get("", { prefix: true });
@@ -175,6 +177,7 @@ describe("invalid input to the concurrency primitives", () => {
     expect(error.message).toContain(message);
     expect((await client.get("", { prefix: true })).header.revision).toBe(before.header.revision);
     expect((await client.lease.list()).leases).toEqual([session.lease]);
+    expect(warnings).toEqual(code === "LEASE_TTL_TOO_LARGE" ? [expect.stringContaining("ttl is in seconds")] : []);
   });
 });
 

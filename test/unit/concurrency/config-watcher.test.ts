@@ -3,6 +3,7 @@ import { describe, expect, test, vi } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import { type ConfigUpdate, ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
+import { processWarnings } from "../../support/warnings.ts";
 
 const Limits = v.object({ max: v.pipe(v.number(), v.minValue(1)), region: v.optional(v.string(), "eu") });
 
@@ -35,6 +36,7 @@ describe("a ConfigWatcher", () => {
   });
 
   test.each([false, true])("seenRevision reaches each write, also a delete (prefix: %s)", async (prefix) => {
+    const warnings = processWarnings();
     const { client } = await member();
     await client.put("config/max", "1");
     const deleted = await client.delete("config/max");
@@ -47,6 +49,7 @@ describe("a ConfigWatcher", () => {
       await updates.next();
       expect(config.seenRevision).toBe(revision);
     }
+    expect(warnings[0]).toContain('"config/max" at revision 5 is not JSON');
   });
 
   test("seenRevision is not ahead of a value that is still being validated", async () => {
@@ -58,6 +61,7 @@ describe("a ConfigWatcher", () => {
   });
 
   test("starts with the current value, follows changes, and keeps the last valid one", async () => {
+    const warnings = processWarnings();
     const { client } = await member();
     await client.put("limits", '{"max":1}');
     await using config = await ConfigWatcher.open(client, "limits", Limits);
@@ -84,9 +88,11 @@ describe("a ConfigWatcher", () => {
     await config.close();
     expect(await nextUpdates(updates, 1)).toEqual(["end"]);
     expect(config.current).toEqual({ max: 4, region: "eu" });
+    expect(warnings[0]).toContain('"limits" at revision 4 is invalid');
   });
 
   test("reports an invalid value with its error, key and revision", async () => {
+    const warnings = processWarnings();
     const { client } = await member();
     await client.put("limits", '{"max":0}');
     await using config = await ConfigWatcher.open(client, "limits", Limits);
@@ -100,9 +106,11 @@ describe("a ConfigWatcher", () => {
     });
     if (update?.kind !== "invalid") return expect.fail("it was not reported");
     expect(update.error.message).toMatch(/^quorate: the value of limits is invalid: max: Invalid value/);
+    expect(warnings[0]).toContain('"limits" at revision 2 is invalid');
   });
 
   test("accepts a sync or async function, and uses its exception as the cause", async () => {
+    const warnings = processWarnings();
     const { client } = await member();
     const oops = new RangeError("too much");
     await using config = await ConfigWatcher.open(client, "limit", async (value) => {
@@ -118,6 +126,7 @@ describe("a ConfigWatcher", () => {
     const { value: update } = await updates.next();
     expect(update).toMatchObject({ kind: "invalid", error: { cause: oops }, issues: [{ message: "too much" }] });
     expect(config.current).toBe(8);
+    expect(warnings[0]).toContain('"limit" at revision 3 is invalid');
   });
 
   test("accepts a callable schema, and an encoding other than JSON", async () => {
@@ -131,6 +140,7 @@ describe("a ConfigWatcher", () => {
   });
 
   test("a slow reader gets the newest valid value and a later invalid one; a fast reader gets all", async () => {
+    const warnings = processWarnings();
     const { client } = await member();
     await using config = await ConfigWatcher.open(client, "n", v.number());
     const slow = config.updates();
@@ -146,9 +156,11 @@ describe("a ConfigWatcher", () => {
     expect(await nextUpdates(slow, 1)).toEqual(["4"]);
     await slow.return?.();
     expect(await nextUpdates(slow, 1)).toEqual(["end"]);
+    expect(warnings[0]).toContain('"n" at revision 4 is not JSON');
   });
 
   test("with a prefix it is a live map, and a transaction appears atomically", async () => {
+    const warnings = processWarnings();
     const { client } = await member();
     await client.put("flags/a", "true");
     await client.put("flags/b", "7");
@@ -177,9 +189,11 @@ describe("a ConfigWatcher", () => {
     for await (const _ of watch) break;
     await vi.waitFor(() => expect([...current]).toEqual([["z", true]]), 60_000);
     expect([await next(), await next(), await next()]).toEqual(["absent a", "absent b", "value z"]);
+    expect(warnings[0]).toContain('"flags/b" at revision 3 is invalid');
   });
 
   test("finds the last valid value in the history after a restart", async () => {
+    const warnings = processWarnings();
     const { client } = await member();
     for (const value of ["1", "2", "x", "{"]) await client.put("n", value);
     const config = await ConfigWatcher.open(client, "n", v.number());
@@ -196,6 +210,7 @@ describe("a ConfigWatcher", () => {
     expect((await ConfigWatcher.open(client, "n", v.number())).current).toBe(3);
     await client.compact(revision + 1);
     expect((await ConfigWatcher.open(client, "n", v.number())).current).toBeUndefined();
+    expect(warnings[0]).toContain('"n" at revision 5 is not JSON');
   });
 
   test("fails with a specific error when its client closes", async () => {

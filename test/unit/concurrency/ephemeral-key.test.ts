@@ -4,6 +4,7 @@ import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
+import { processWarnings } from "../../support/warnings.ts";
 
 test("the key exists as long as its owner, with the newest value", async () => {
   const { client } = await member();
@@ -56,6 +57,7 @@ test("without a quorum, the first registration fails soon after its timeout", as
 });
 
 test("a revoked lease is replaced", async () => {
+  const warnings = processWarnings();
   const { client } = await member();
   await using _ = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const before = (await client.get("services/7")).kvs[0]!;
@@ -65,6 +67,7 @@ test("a revoked lease is replaced", async () => {
     expect(events[0]!.kv.lease).not.toBe(before.lease);
     break;
   }
+  await expect.poll(() => warnings).toContainEqual(expect.stringContaining("The key is registered again"));
 });
 
 test("a key that can't be registered is an error", async () => {
@@ -132,6 +135,7 @@ test("a value that is set during an outage does not put the key on the lost leas
 });
 
 test("a value that can't be registered any more is an error", async () => {
+  const warnings = processWarnings();
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "a:1", { ttl: 1 });
   const reject = () => {
@@ -145,6 +149,9 @@ test("a value that can't be registered any more is an error", async () => {
   await vi.waitFor(() => expect(here.signal.aborted).toBe(true), 20_000);
   for (const spy of rejected) spy.mockRestore();
   expect(await failure(here.set("a:2"))).toMatchObject({ code: "PERMISSION_DENIED" });
+  await expect
+    .poll(() => warnings)
+    .toContainEqual(expect.stringContaining("no longer registered: etcdserver: permission denied"));
 });
 
 test("a resumed process leaves the key to the process that replaced it", async () => {
@@ -164,6 +171,7 @@ test("a resumed process leaves the key to the process that replaced it", async (
 });
 
 test("a new value does not overwrite the key of the process that replaced this one", async () => {
+  const warnings = processWarnings();
   const { client } = await member();
   await using old = await putEphemeral(client, "services/7", "old");
   await using now = await putEphemeral(client, "services/7", "new");
@@ -172,25 +180,31 @@ test("a new value does not overwrite the key of the process that replaced this o
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("new");
   await now.set("newer");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("newer");
+  await expect.poll(() => warnings).toContainEqual(expect.stringContaining("another process has registered"));
 });
 
 test("a new value is registered, also if somebody has deleted the key", async () => {
+  const warnings = processWarnings();
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "a:1");
   await client.delete("services/7");
   await here.set("a:2");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("a:2");
+  await expect.poll(() => warnings).toContainEqual(expect.stringContaining("The key is registered again"));
 });
 
 test("a key that somebody has put without a lease is not overwritten", async () => {
+  const warnings = processWarnings();
   const { client } = await member();
   await using here = await putEphemeral(client, "services/7", "old");
   await client.put("services/7", "manual");
   expect(await failure(here.set("older"))).toMatchObject({ code: "SESSION_LOST" });
   expect(await client.getText("services/7")).toBe("manual");
+  await expect.poll(() => warnings).toContainEqual(expect.stringContaining("another process has registered"));
 });
 
 test("the key is left to a rival whose lease this user may not renew", async () => {
+  const warnings = processWarnings();
   const { node, client } = await member();
   for (const name of ["root", "web"]) {
     await client.request({ kind: "userAdd", name, password: "", options: { noPassword: true } });
@@ -205,6 +219,7 @@ test("the key is left to a rival whose lease this user may not renew", async () 
   for (const key of ["private", "services/7"]) await client.put(key, "new", { lease });
   expect(await failure(here.set("older"))).toMatchObject({ code: "SESSION_LOST" });
   expect(await client.getText("services/7")).toBe("new");
+  await expect.poll(() => warnings).toContainEqual(expect.stringContaining("another process has registered"));
 });
 
 test.each(["grant", "put"])("a full store at the %s delays a later registration, until close()", async (step) => {
