@@ -108,6 +108,9 @@ async function mutantsAndSoakTests(): Promise<void> {
   const finishMutants = startCheck(...npm("test:mutation"), constants.priority.PRIORITY_LOW);
   await check(...npm("test:replicas"));
   await check(...npm("test:replicas -- --store seaweedfs"));
+  for (const store of ["azurite", "fake-gcs-server"]) {
+    await check(...npm(`test:replicas -- scale-to-zero kill-all wrong-delete target-down --store ${store}`));
+  }
   await finishMutants();
   await check(...npm("test:kubernetes"));
   await check(...npm("jepsen -- --seconds 300 --faults all"));

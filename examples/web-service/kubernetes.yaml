@@ -5,6 +5,7 @@
 #   kubectl create secret generic web --from-literal=QUORATE_SECRET="$(openssl rand -hex 32)" \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl apply -f kubernetes.yaml
+# On GKE and AKS, the package and the credentials differ: see docs/guide/production.md#the-backup-target.
 apiVersion: v1
 kind: Service
 metadata:

@@ -8,6 +8,9 @@ export interface BackupOptions {
    * Where the backups go. Each cluster needs its own place.
    * - "s3://BUCKET/PREFIX", optionally with "?region=NAME", and with "endpoint=URL" for a store other than Amazon's. It
    *   needs the package `@aws-sdk/client-s3`, and takes the credentials from that package's usual sources.
+   * - "gs://BUCKET/PREFIX", on Google Cloud Storage. It needs `google-auth-library`, and uses Google's default credentials.
+   * - "az://CONTAINER/PREFIX?account=NAME", on Azure Blob Storage. It needs `@azure/storage-blob` and `@azure/identity`, and
+   *   uses `AZURE_STORAGE_KEY`, `AZURE_STORAGE_SAS_TOKEN`, or else `DefaultAzureCredential`.
    * - "file:PATH", a directory that all members share.
    */
   readonly url?: string | undefined;

@@ -26,7 +26,7 @@ function withAbsoluteTarget(options: MemberOptions): MemberOptions {
   // With a target of its own, each replica would found a cluster of its own.
   if ((listenPeerUrl ?? peers) !== undefined) {
     throw badConfig(
-      `all replicas need the same backup target, but file:${path} is relative: use s3://BUCKET/PREFIX, or the absolute path of a volume that they share`,
+      `all replicas need the same backup target, but file:${path} is relative: use an s3:, gs: or az: URL, or the absolute path of a volume that they share`,
     );
   }
   return { ...options, backup: { ...backup, url: `file:${absolutePath(path)}` } };

@@ -88,7 +88,7 @@ export function registerServer(program: QuorateCommand): void {
     .setting("discovery", "<source>", "with --autopilot: dns:HOST[:PORT], srv:NAME, or peer-url,...", parseDiscovery)
     .switch("manual-bootstrap", "with --autopilot and a list: wait for the bootstrap command, and let any replica vote")
     .setting("swap-after", "<duration>", "with --autopilot: when a silent voter is swapped (5s)", parseDuration)
-    .setting("backup-url", "<url>", "back up to s3://BUCKET/PREFIX or file:PATH; with a peer address, add --autopilot")
+    .setting("backup-url", "<url>", "back up to an s3:, gs:, az: or file: URL; with a peer address, add --autopilot")
     .setting("backup-interval", "<duration>", "with --backup-url: the time between two uploads (5s)", parseDuration)
     .setting("reroute", "<list>", "dial peers through a proxy or a tunnel, as peer-url=url,...", parseReroute)
     .option(

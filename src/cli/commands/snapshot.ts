@@ -46,7 +46,7 @@ export function registerSnapshot(program: QuorateCommand): void {
 
   snapshot
     .subcommand("list", "list the automatic backups at a URL, newest first")
-    .argument("<url>", "s3://BUCKET/PREFIX or file:PATH")
+    .argument("<url>", "the s3:, gs:, az: or file: URL of the backup target")
     .examples("$ quorate snapshot list file:backups -w table")
     .run(async (globals, url: string) => {
       const [{ listBackups }, { formatBackups }] = await Promise.all([

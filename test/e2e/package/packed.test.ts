@@ -172,6 +172,16 @@ it.each(["", "autopilot: true, backup: { url: 'file:backups' }"])(
   },
 );
 
+it.each([
+  ["s3://bucket", "@aws-sdk/client-s3"],
+  ["gs://bucket", "google-auth-library"],
+  ["az://container?account=account", "@azure/storage-blob @azure/identity"],
+])("does not install what %s needs, and names the command for it", async (url, packages) => {
+  for (const name of packages.split(" ")) expect(existsSync(join(project, "node_modules", name))).toBe(false);
+  const { stderr } = await run(project, "npx", "quorate", "snapshot", "list", url).catch((error) => error);
+  expect(stderr).toContain(`cannot be loaded: run \`npm install ${packages}\``);
+});
+
 it("the command loads the client and the member only if it needs them", async () => {
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
   const dir = folder("command-files");

@@ -1,11 +1,11 @@
-/** The replicas back up to a real S3 server, and then lose their disks. Each scenario begins with a cluster under load. */
+/** The replicas back up to an object store, and then lose their disks. Each scenario begins with a cluster under load. */
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { listBackups } from "../../../src/index.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
-import type { S3Server, S3Store } from "../../support/s3-server.ts";
+import type { StoreName, StoreServer } from "../../support/store-server.ts";
 import { keepBusy, startMore, stopAll } from "./events.ts";
 import { Load } from "./load.ts";
 import { BACKUP_INTERVAL_MS, type Platform, type Replica } from "./platform.ts";
@@ -15,24 +15,24 @@ import { hasFlags, type Run } from "./run.ts";
 const UPLOAD_MS = 500;
 
 const scenario =
-  (replicas: number, act: (run: Run, s3: S3Server) => Promise<void>, prepare?: (platform: Platform) => void) =>
-  async (run: Run, store: S3Store): Promise<void> => {
+  (replicas: number, act: (run: Run, server: StoreServer) => Promise<void>, prepare?: (platform: Platform) => void) =>
+  async (run: Run, store: StoreName): Promise<void> => {
     const { platform, step } = run;
     prepare?.(platform);
-    const s3 = await platform.useBackups(store);
-    Object.assign(process.env, s3.env);
+    const server = await platform.useBackups(store);
+    Object.assign(process.env, server.env);
     await step(`${replicas} replicas start, and the target bootstraps their cluster`, async () => {
       await startMore(platform, replicas);
       await platform.settled(3);
     });
-    await act(run, s3);
+    await act(run, server);
     await run.requireAllWrites();
   };
 
 const signalAll = (platform: Platform, replicas: readonly Replica[], signal: "SIGTERM" | "SIGKILL"): Promise<unknown> =>
   Promise.all(replicas.map((replica) => platform.signal(replica, signal)));
 
-const newestBackup = async (s3: S3Server) => (await listBackups(s3.urlOf("web")))[0];
+const newestBackup = async (server: StoreServer) => (await listBackups(server.urlOf("web")))[0];
 
 /** Starts the replicas that are missing, and waits until the cluster serves. */
 async function comeBack({ platform, progress }: Run, replicas: number): Promise<void> {
@@ -45,7 +45,7 @@ const show = (output: string): void => console.log(output.replace(/^(?=.)/gm, " 
 
 function untilAdvised(platform: Platform, replicas: readonly Replica[]): Promise<void> {
   const asks = ({ probe }: Replica): boolean =>
-    probe?.isReady === false && / recover .?(ws|s3):/.test(probe.reason ?? "");
+    probe?.isReady === false && / recover .?(ws|s3|gs|az):/.test(probe.reason ?? "");
   return platform.until("each replica names the command", () => replicas.every(asks));
 }
 
@@ -100,7 +100,7 @@ async function killAndRecover(run: Run, intervals: number, meanwhile?: () => Pro
   return output;
 }
 
-export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Promise<void>>> = {
+export const DISASTERS: Readonly<Record<string, (run: Run, store: StoreName) => Promise<void>>> = {
   "scale-to-zero": scenario(4, async (run) => {
     const { platform, load, step } = run;
     load.mayFail = true;
@@ -131,13 +131,13 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
     }),
   ),
 
-  "corrupt-backup": scenario(3, (run, s3) =>
+  "corrupt-backup": scenario(3, (run, server) =>
     run.step("the same, but the newest backup is corrupt: at most two intervals are lost", async () => {
       let name = "";
       const output = await killAndRecover(run, 2, async () => {
-        const target = await openBackupUrl(s3.urlOf("web"));
+        const target = await openBackupUrl(server.urlOf("web"));
         const { signal } = new AbortController();
-        name = /backups\/[^?]+/.exec((await newestBackup(s3))!.url)![0];
+        name = /backups\/[^?]+/.exec((await newestBackup(server))!.url)![0];
         const bytes = await buffer((await target.get(name, signal))!);
         bytes[bytes.length >> 1]! ^= 1;
         await target.put(name, Readable.from([bytes]), signal);
@@ -211,9 +211,9 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
     });
   }),
 
-  "target-down": scenario(3, async (run, s3) => {
+  "target-down": scenario(3, async (run, server) => {
     const { platform, load, step } = run;
-    await s3.stop();
+    await server.stop();
     await step("the target is down, and all replicas are replaced: no call fails", async () => {
       for (const old of platform.replicas) {
         await platform.startReady();
@@ -230,22 +230,22 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
     });
     await step("it returns, and gets a new backup", async () => {
       const returnedAt = Date.now();
-      await s3.start();
-      await platform.until("there is a new backup", async () => ((await newestBackup(s3))?.time ?? 0) > returnedAt);
+      await server.start();
+      await platform.until("there is a new backup", async () => ((await newestBackup(server))?.time ?? 0) > returnedAt);
     });
     await step("after a clean stop, new replicas wait for it", async () => {
       await signalAll(platform, platform.replicas, "SIGTERM");
-      await s3.stop();
+      await server.stop();
       const replica = await platform.start();
       await platform.until("it says so", () => /waiting for the backup target \(/.test(replica.probe?.reason ?? ""));
-      await s3.start();
+      await server.start();
       await comeBack(run, 3);
     });
   }),
 
   "old-quorum": scenario(
     5,
-    async (run, s3) => {
+    async (run, server) => {
       const { platform, load, step } = run;
       const leader = platform.leader!;
       const old = [leader, platform.voters.find((voter) => voter !== leader)!];
@@ -274,7 +274,7 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: S3Store) => Pr
         await platform.settled(3);
         assert.equal(await put("kept"), 200);
         await platform.until("its write is everywhere", () => hasFlags(others[0]!, ["kept"]));
-        assert.equal((await newestBackup(s3))!.generation, 2);
+        assert.equal((await newestBackup(server))!.generation, 2);
       });
     },
     (platform) => platform.useProxies(),

@@ -2,28 +2,30 @@
  * `npm run test:replicas`: runs examples/web-service as real processes, under load. Nothing changes the membership but
  * the autopilot. A scenario fails if an acknowledged write is lost, if a lock has two holders, if the cluster does not
  * serve afterwards, or if a call fails although no replica has crashed. It needs Linux, and a machine that is otherwise
- * idle. The scenarios with backups install an S3 server.
+ * idle. The scenarios with backups install an object store.
  *
  * usage: npm run test:replicas -- [SCENARIO...] [--repeat N] [--store NAME]
  *   SCENARIO    "life" (life.ts), or a name in events.ts or disasters.ts. Default: all
  *   --repeat N  runs each scenario N times
- *   --store     "minio" (the default) or "seaweedfs". With this flag, the default scenarios are those with backups
+ *   --store     "minio" (the default), "seaweedfs", "azurite" or "fake-gcs-server". With this flag, the default scenarios
+ *               are those with backups
  */
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { writeFile } from "node:fs/promises";
 import { loadavg } from "node:os";
 import { join, resolve } from "node:path";
-import { count, flags } from "../../../scripts/arguments.ts";
+import { count, flags, SKIPPED } from "../../../scripts/arguments.ts";
 import { built } from "../../support/build.ts";
+import { lacksGoFor } from "../../support/cloud-emulator.ts";
 import { freeBlock } from "../../support/ports.ts";
-import { S3_STORES, type S3Store } from "../../support/s3-server.ts";
+import { STORE_NAMES, type StoreName } from "../../support/store-server.ts";
 import { DISASTERS } from "./disasters.ts";
 import { EVENTS } from "./events.ts";
 import { life } from "./life.ts";
 import { Platform } from "./platform.ts";
 import { Run, secondsSince } from "./run.ts";
 
-const SCENARIOS: Readonly<Record<string, (run: Run, store: S3Store) => Promise<void>>> = {
+const SCENARIOS: Readonly<Record<string, (run: Run, store: StoreName) => Promise<void>>> = {
   life,
   ...EVENTS,
   ...DISASTERS,
@@ -33,12 +35,16 @@ const { values, positionals } = flags({
   options: { repeat: { type: "string", default: "1" }, store: { type: "string" } },
 });
 const repeat = count(values.repeat, "repeat");
-const store = S3_STORES.find((name) => name === (values.store ?? "minio"));
-if (store === undefined) throw new Error(`unknown store "${values.store}". Choose from: ${S3_STORES.join(", ")}`);
+const store = STORE_NAMES.find((name) => name === (values.store ?? "minio"));
+if (store === undefined) throw new Error(`unknown store "${values.store}". Choose from: ${STORE_NAMES.join(", ")}`);
 const defaults = Object.keys(values.store === undefined ? SCENARIOS : DISASTERS);
 const unknown = positionals.find((name) => !Object.hasOwn(SCENARIOS, name));
 if (unknown !== undefined)
   throw new Error(`unknown scenario "${unknown}". Choose from: ${Object.keys(SCENARIOS).join(", ")}`);
+if (lacksGoFor(store)) {
+  console.log(`skipped: ${store} needs Go`);
+  process.exit(SKIPPED);
+}
 built();
 mkdirSync(".jepsen", { recursive: true });
 

@@ -14,7 +14,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import type { Role } from "../../../src/index.ts";
-import { S3Server, type S3Store } from "../../support/s3-server.ts";
+import { type StoreName, type StoreServer, startStore } from "../../support/store-server.ts";
 
 const SERVICE = fileURLToPath(new URL("../../../examples/web-service/server.js", import.meta.url));
 const MACHINE = fileURLToPath(new URL("./machine.cjs", import.meta.url));
@@ -99,9 +99,9 @@ export class Platform {
   bytesPerSecond = Infinity;
   /** Undefined if the replicas dial each other directly. */
   #proxies: Server[] | undefined;
-  /** The addresses of the machines that a partition cuts off from the others, from the load and from the S3 server. */
+  /** The addresses of the machines that a partition cuts off from the others, from the load and from the object store. */
   #isolated: readonly string[] = [];
-  #s3: S3Server | undefined;
+  #store: StoreServer | undefined;
   #isOver = false;
   readonly #root: string;
   readonly #peerPort: number;
@@ -129,10 +129,10 @@ export class Platform {
   }
 
   /** Call this before the first replica starts, and after `useProxies`. The target then bootstraps the cluster. */
-  async useBackups(store: S3Store): Promise<S3Server> {
-    this.#s3 = await S3Server.start(join(this.#root, "s3"), store);
-    this.#proxies?.push(this.#proxyFor("127.0.0.1", this.#s3.port));
-    return this.#s3;
+  async useBackups(store: StoreName): Promise<StoreServer> {
+    this.#store = await startStore(join(this.#root, "store"), store);
+    this.#proxies?.push(this.#proxyFor("127.0.0.1", this.#store.port));
+    return this.#store;
   }
 
   /** Needs `useProxies`. An empty list heals the partition. Locks behind it do not count: only fencing stops them. */
@@ -153,7 +153,7 @@ export class Platform {
 
   /** Runs `quorate recover` with the backup URL, and returns what it has printed. */
   async recoverThroughTarget(...flags: readonly string[]): Promise<string> {
-    return (await promisify(execFile)(process.execPath, [CLI, "recover", this.#s3!.urlOf("web"), ...flags])).stdout;
+    return (await promisify(execFile)(process.execPath, [CLI, "recover", this.#store!.urlOf("web"), ...flags])).stdout;
   }
 
   async #command(name: string, { machine }: Replica, flags: readonly string[]): Promise<string> {
@@ -224,10 +224,10 @@ export class Platform {
   }
 
   #backupEnv(): object {
-    const s3 = this.#s3;
-    if (s3 === undefined) return {};
-    const url = s3.urlOf("web", this.#proxies && this.#peerPort + 1);
-    return { ...s3.env, BACKUP_URL: url, REPLICA_BACKUP_MS: String(BACKUP_INTERVAL_MS) };
+    const server = this.#store;
+    if (server === undefined) return {};
+    const url = server.urlOf("web", this.#proxies && this.#peerPort + 1);
+    return { ...server.env, BACKUP_URL: url, REPLICA_BACKUP_MS: String(BACKUP_INTERVAL_MS) };
   }
 
   async startReady(machine?: Machine): Promise<Replica> {
@@ -306,7 +306,7 @@ export class Platform {
       replica.isStopping = true;
       replica.child.kill("SIGKILL");
     }
-    await Promise.all([...exits, this.#s3?.stop()]);
+    await Promise.all([...exits, this.#store?.stop()]);
   }
 
   #setReplicas(replicas: readonly Replica[]): void {

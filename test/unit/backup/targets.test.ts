@@ -12,6 +12,7 @@ import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { fileTarget } from "../../../src/platform/node/targets/file.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
+import { CloudEmulator, EMULATOR_NAMES, lacksGoFor } from "../../support/cloud-emulator.ts";
 import { exposedPaths, temporaryDir } from "../../support/directory.ts";
 import { mountTables } from "../../support/mount-tables.ts";
 import { S3_STORES, S3Server } from "../../support/s3-server.ts";
@@ -201,6 +202,32 @@ describe.each(S3_STORES)("s3: on %s", { tags: ["nightly"] }, (store) => {
   });
 });
 
+describe.each(EMULATOR_NAMES)("on %s", { tags: ["nightly"] }, (name) => {
+  describe.skipIf(lacksGoFor(name))("the target", () => {
+    const dir = temporaryDir(afterAll);
+    let emulator: CloudEmulator;
+    let prefixes = 0;
+    beforeAll(async () => {
+      emulator = await CloudEmulator.start(dir, name);
+      for (const [variable, value] of Object.entries(emulator.env)) vi.stubEnv(variable, value);
+      return async () => {
+        vi.unstubAllEnvs();
+        await emulator.stop();
+      };
+    }, 900_000);
+
+    // The prefix has characters that a request must escape.
+    conforms(() => openBackupUrl(emulator.urlOf(`a+b c&d/${++prefixes}/`)), 10 << 20);
+
+    test("takes a missing bucket not for an empty one", async () => {
+      const target = await openBackupUrl(emulator.urlOf("x").replace("bucket", "other"));
+      await expect(target.get("a/1", signal)).rejects.toThrow(/ContainerNotFound|404/);
+      await expect(target.list("a/", signal)).rejects.toThrow(/ContainerNotFound|404/);
+      await expect(target.create("a/1", randomBytes(1), signal)).rejects.toThrow(/ContainerNotFound|404/);
+    });
+  });
+});
+
 test.each([
   "",
   "backups",
@@ -211,6 +238,17 @@ test.each([
   "s3://bucket?secret=hunter2",
   "s3://bucket?endpoint=http://id:hunter2@host",
   "s3://bucket?endpoint=host",
+  "gs:bucket",
+  "gs://Bucket",
+  "gs://id:hunter2@bucket",
+  "gs://bucket?region=x",
+  "gs://bucket#hunter2",
+  "gs://bucket?endpoint=http://id:hunter2@host&endpoint=http://host",
+  "az://container",
+  "az://container?account=host.example/hunter2",
+  "az://account.blob.core.windows.net/container?account=account",
+  "az://container?account=account&sig=hunter2",
+  "az://container?account=account&endpoint=https://host?sig=hunter2",
 ])("the URL %j is rejected, and not quoted", async (url) => {
   const error = await openBackupUrl(url).catch((cause) => cause);
   expect(error.code).toBe("BAD_CONFIG");

@@ -27,3 +27,8 @@ test.each<[Partial<Stats>, string]>([
   const member = { backupUrl: "s3://b", now: { ...CURRENT, ...stats } } as MemberStats;
   expect(describeBackups([member])).toBe(`to s3://b, every 5 s. ${text}`);
 });
+
+test("a command has its URL in quotes if a shell would act on it", () => {
+  const member = { backupUrl: "az://c?account=a&endpoint=e", now: { ...CURRENT, ...REACH } } as MemberStats;
+  expect(describeBackups([member])).toContain('`quorate recover "az://c?account=a&endpoint=e" --to TIME`');
+});

@@ -239,7 +239,7 @@ async function linkIfAbsent(root: string, file: string, path: string): Promise<b
     // sshfs reports a name that exists as EPERM.
     if ((await ifExists(root, path, (name) => stat(name))) !== undefined) return false;
     // Without the names of the files. They differ each time, so each retry would be logged.
-    const message = `${root} may lack hard links, as a mounted bucket does (link: ${code}). For a bucket, use an s3: URL`;
+    const message = `${root} may lack hard links, as a mounted bucket does (link: ${code}). For a bucket, use an s3:, gs: or az: URL`;
     throw new Error(message, { cause });
   }
 }

@@ -1,6 +1,6 @@
 /**
- * What a backup target does on any object store: it hedges requests, renews credentials, uploads in parts, resumes downloads,
- * follows pages, and keeps credentials out of errors. The files beside this one only send single requests.
+ * What a backup target does on any object store: it hedges and retries requests, renews credentials, uploads in parts, resumes
+ * downloads, follows pages, and keeps credentials out of errors. Each store's own file only sends single requests.
  */
 // Imported under another name, because some bundles declare `createRequire` themselves.
 import { createRequire as requireFrom } from "node:module";
@@ -10,7 +10,7 @@ import { badConfig, messageOf, StoreError } from "../../../base/errors.ts";
 import type { BackupTarget } from "../../backup-target.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../../clock.ts";
 
-/** The smallest part that S3 allows. R2 needs parts of equal size. One part is in memory at a time. */
+/** The smallest part that S3 allows. R2 needs equal parts, and Google multiples of 256 KiB. One is in memory at a time. */
 const PART_BYTES = 5 << 20;
 /** A request is sent again after this long without a response, plus the time for its body. A shutdown has only seconds. */
 const SILENCE_MS = 1_000;
@@ -18,6 +18,15 @@ const COPIES_MAX = 3;
 /** The time that a body gets, unless the last large one was slower. */
 const MS_PER_BYTE = 0.001;
 const LARGE_BYTES = 1 << 20;
+/** The retries end well within the eight seconds of a call, so that its error names the cause. */
+const RETRIES_MAX = 3;
+const BACKOFF_MS = 100;
+/** Google allows about one write of a name in a second. */
+const RATE_LIMIT_BACKOFF_MS = 1_000;
+/** The body of an error may be a whole page from a proxy. */
+const MESSAGE_LENGTH_MAX = 2_000;
+
+const CONNECTION_ERRORS = /^(ECONNRESET|ECONNREFUSED|EPIPE|ETIMEDOUT|EHOSTUNREACH|ENETUNREACH|EAI_AGAIN)$/;
 
 export interface Location {
   readonly bucket: string;
@@ -27,12 +36,12 @@ export interface Location {
 }
 
 /** An upload in parts. */
-export interface Upload {
+interface Upload {
   readonly key: string;
   readonly id: string;
 }
 
-export interface Part {
+interface Part {
   /** Counts from 0. */
   readonly index: number;
   /** Where the part begins in the object. */
@@ -42,7 +51,7 @@ export interface Part {
   readonly isLast: boolean;
 }
 
-export interface Download {
+interface Download {
   readonly body: Readable;
   /** Changes when the object is overwritten. */
   readonly version: string | undefined;
@@ -51,18 +60,39 @@ export interface Download {
 }
 
 /** Asks for an object from `offset` on. The request must fail if the object no longer has this version. */
-export interface Resume extends Pick<Download, "version"> {
+interface Resume extends Pick<Download, "version"> {
   readonly offset: number;
 }
 
-export interface Page {
+interface Page {
   readonly keys: readonly string[];
   /** Undefined on the last page. */
   readonly nextToken: string | undefined;
 }
 
-/** What an error of a request calls for. */
-export type FailureKind = "credentials" | "permanent";
+/**
+ * Why a request has failed. After "credentials", a new client sends it once more. After "transient" and "rate limit", it is
+ * retried with backoff. "retention" means that a policy of the bucket forbids to overwrite or delete the object.
+ */
+export type FailureKind = "credentials" | "transient" | "rate limit" | "retention" | "permanent";
+
+/** The usual meaning of an HTTP status. `status` is undefined if there was no response. */
+export function failureKindOf({ code }: NodeJS.ErrnoException, status: number | undefined): FailureKind {
+  if (status === 401 || status === 403) return "credentials";
+  if (status === 429) return "rate limit";
+  if (status === 408 || (status !== undefined && status >= 500)) return "transient";
+  return CONNECTION_ERRORS.test(`${code}`) ? "transient" : "permanent";
+}
+
+/** It has no cause, because the errors of the libraries have the request and the response as fields. */
+class RequestFailure extends Error {
+  readonly kind: FailureKind;
+
+  constructor(kind: FailureKind, message: string) {
+    super(message);
+    this.kind = kind;
+  }
+}
 
 /** A client of one bucket. Each request may arrive twice, also at the same time, and must then do no harm. */
 export interface ObjectStore {
@@ -87,13 +117,14 @@ export interface ObjectStore {
 
 type Request<T> = (store: ObjectStore, signal: AbortSignal) => Promise<T>;
 
-/** Loads an optional peer dependency. Throws `BAD_CONFIG`. */
-export function loadPackage<T>(name: string, storeName: string): T {
+/** Loads an optional peer dependency. Throws `BAD_CONFIG`, with the command that installs `packages`. */
+export function loadPackage<T>(name: string, storeName: string, packages: string = name): T {
   try {
     // Bundlers must not follow this name, because most applications do not install the package.
     return requireFrom(import.meta.url)(name);
   } catch (cause) {
-    throw badConfig(`backups to ${storeName} need a package that cannot be loaded: run \`npm install ${name}\``, cause);
+    const advice = `run \`npm install ${packages}\``;
+    throw badConfig(`backups to ${storeName} need a package that cannot be loaded: ${advice}`, cause);
   }
 }
 
@@ -106,7 +137,7 @@ export function objectStoreTarget(connect: () => ObjectStore, prefix: string, cl
     async get(name, signal) {
       const get = (resume?: Resume) => sender.send(signal, (store, own) => store.get(prefix + name, resume, own));
       const first = await get();
-      return first && download(clock, first, get);
+      return first && download(clock, first, get, signal);
     },
     async list(below, signal, onProgress) {
       const names: string[] = [];
@@ -141,6 +172,29 @@ class Sender {
   }
 
   async send<T>(signal: AbortSignal, request: Request<T>, bodyBytes = 0): Promise<T> {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await this.#attempt(signal, request, bodyBytes);
+      } catch (error) {
+        const kind = error instanceof RequestFailure ? error.kind : "permanent";
+        if (retries === RETRIES_MAX || (kind !== "transient" && kind !== "rate limit")) throw error;
+        await this.#backOff(kind === "transient" ? BACKOFF_MS * 2 ** retries : RATE_LIMIT_BACKOFF_MS, signal);
+      }
+    }
+  }
+
+  #backOff(leastMs: number, signal: AbortSignal): Promise<void> {
+    let timer: Timer;
+    const over = new Promise<void>((resolve) => {
+      // With jitter, so that replicas that write the same name take turns.
+      timer = this.#clock.after(leastMs * (1 + Math.random() / 2), resolve);
+    });
+    return unlessAborted(over, signal, () => signal.reason).finally(() => timer.cancel());
+  }
+
+  async #attempt<T>(signal: AbortSignal, request: Request<T>, bodyBytes: number): Promise<T> {
+    signal.throwIfAborted();
+    const store = this.#store;
     const begun = this.#clock.now();
     const waitMs = SILENCE_MS + bodyBytes * this.#msPerByte;
     try {
@@ -149,7 +203,14 @@ class Sender {
       const elapsedMs = this.#clock.now() - begun;
       // Copies would make a slow link slower still.
       if (bodyBytes >= LARGE_BYTES) this.#msPerByte = Math.max(MS_PER_BYTE, (2 * elapsedMs) / bodyBytes);
+      // The requests of a client share one fetch of a token, which has no timeout. If it hangs, all later ones would too.
+      if (signal.aborted && elapsedMs > waitMs) this.#renew(store);
     }
+  }
+
+  /** Requests that fail together share one new client. */
+  #renew(failed: ObjectStore): void {
+    if (this.#store === failed) this.#store = this.#connect();
   }
 
   /** A client keeps its credentials. So after a rejection, a new client reads them again. */
@@ -160,7 +221,8 @@ class Sender {
     } catch (error) {
       if (first.classify(error as Error) !== "credentials") return withoutCredentials(first, error as Error);
     }
-    if (this.#store === first) this.#store = this.#connect();
+    signal.throwIfAborted();
+    this.#renew(first);
     const second = this.#store;
     return request(second, signal).catch((error) => withoutCredentials(second, error));
   }
@@ -201,14 +263,19 @@ function hedged<T>(
   });
 }
 
-/** Throws only a message, because the errors of the libraries have the request and the response as fields. */
 async function withoutCredentials(store: ObjectStore, error: NodeJS.ErrnoException): Promise<never> {
   if (StoreError.is(error)) throw error;
   let message = `${error.code ?? error.name}: ${messageOf(error)}`;
   for (const secret of await store.secretsIn(error)) {
     if (secret) message = message.replaceAll(secret, "***");
   }
-  throw new Error(message);
+  // Azure appends an id and a time, which would make each status of one outage look new.
+  message = message.replace(/\nRequestId:.*/s, "").slice(0, MESSAGE_LENGTH_MAX);
+  const kind = store.classify(error);
+  if (kind === "retention") {
+    message = `a retention policy or a hold forbids to overwrite or delete objects, and backups need both (${message})`;
+  }
+  throw new RequestFailure(kind, message);
 }
 
 async function upload(
@@ -253,16 +320,18 @@ async function upload(
   }
 }
 
-/** A response can go silent in its body too. A new request then gets the rest. */
+/** A response can go silent or break in its body too. A new request then gets the rest. */
 async function* download(
   clock: Clock,
   first: Download,
   get: (resume: Resume) => Promise<Download | undefined>,
+  signal: AbortSignal,
 ): AsyncGenerator<Uint8Array> {
   const silence = new Error("the download has stalled");
   let { body } = first;
   const watch = (): Timer => pauseAwareTimeout(clock, SILENCE_MS, () => body.destroy(silence));
   for (let offset = 0; ; ) {
+    const resumedAt = offset;
     let timer = watch();
     try {
       for await (const chunk of body) {
@@ -273,7 +342,9 @@ async function* download(
       }
       return;
     } catch (error) {
-      if (error !== silence) throw error;
+      signal.throwIfAborted();
+      // Without progress, a connection that always breaks would make this a busy loop.
+      if (error !== silence && offset === resumedAt) throw new Error(`the download has broken: ${messageOf(error)}`);
     } finally {
       timer.cancel();
     }

@@ -100,7 +100,7 @@ function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
     abortUpload: ({ key: Key, id: UploadId }, abortSignal) =>
       s3.abortMultipartUpload({ Bucket, Key, UploadId }, { abortSignal }),
 
-    // An expired session token has status 400.
+    // An expired session token has status 400. The SDK has already retried what is transient.
     classify: (error) =>
       [400, 401, 403].includes(statusOf(error)!) || lacksCredentials(error) ? "credentials" : "permanent",
 

@@ -1,0 +1,119 @@
+/** A backup target in Azure Blob Storage. Its SDK is an optional peer dependency (docs/internals/decisions/0089). */
+import { randomUUID } from "node:crypto";
+import type { Readable } from "node:stream";
+import type * as Identity from "@azure/identity";
+import type * as Sdk from "@azure/storage-blob";
+import { badConfig, messageOf } from "../../../base/errors.ts";
+import type { BackupTarget } from "../../backup-target.ts";
+import type { Clock } from "../../clock.ts";
+import { failureKindOf, type Location, loadPackage, type ObjectStore, objectStoreTarget } from "./object-store.ts";
+
+/** The SDK parses a page without a pause. Azure's default is 5,000. */
+const PAGE_BLOBS = 1_000;
+
+export interface AzureLocation extends Location {
+  readonly account: string;
+}
+
+const load = <T>(name: string): T => loadPackage<T>(name, "Azure", "@azure/storage-blob @azure/identity");
+
+/** Sends no request yet. Throws `BAD_CONFIG` if a package is not installed. */
+export function azureTarget({ bucket, prefix, endpoint, account }: AzureLocation, clock: Clock): BackupTarget {
+  const { ContainerClient, StorageSharedKeyCredential } = load<typeof Sdk>("@azure/storage-blob");
+  const url = `${endpoint ?? `https://${account}.blob.core.windows.net`}/${bucket}`;
+  const { AZURE_STORAGE_KEY: key, AZURE_STORAGE_SAS_TOKEN: sas } = process.env;
+  // The SDK's retries would wait for up to 16 seconds.
+  const options = { retryOptions: { maxTries: 1 } };
+  const container = (): Sdk.ContainerClient => {
+    if (key) return new ContainerClient(url, new StorageSharedKeyCredential(account, key), options);
+    if (sas) return new ContainerClient(`${url}?${sas.trim().replace(/^\?/, "")}`, undefined, options);
+    return new ContainerClient(url, defaultCredential(), options);
+  };
+  return objectStoreTarget(() => azureStore(container()), prefix, clock);
+}
+
+function defaultCredential(): Identity.TokenCredential {
+  const { DefaultAzureCredential } = load<typeof Identity>("@azure/identity");
+  try {
+    return new DefaultAzureCredential();
+  } catch (error) {
+    throw badConfig(`the settings of Azure's credentials are wrong: ${messageOf(error)}`);
+  }
+}
+
+/** Azure's own code, such as "BlobNotFound". */
+function codeOf(error: unknown): string | undefined {
+  const { response, code } = error as Sdk.RestError;
+  return response?.headers.get("x-ms-error-code") ?? code;
+}
+
+/** A missing container has status 404 too, and must not look like an empty one. */
+function ignoreMissingBlob(error: unknown): undefined {
+  if (codeOf(error) !== "BlobNotFound") throw error;
+}
+
+function azureStore(container: Sdk.ContainerClient): ObjectStore {
+  const blob = (key: string): Sdk.BlockBlobClient => container.getBlockBlobClient(key);
+  return {
+    put: (key, body, abortSignal) => blob(key).upload(body, body.length, { abortSignal }),
+
+    async create(key, body, abortSignal) {
+      try {
+        await blob(key).upload(body, body.length, { abortSignal, conditions: { ifNoneMatch: "*" } });
+        return true;
+      } catch (error) {
+        // Other errors with status 409 or 412 do not say that the blob exists.
+        if (codeOf(error) !== "BlobAlreadyExists" && codeOf(error) !== "ConditionNotMet") throw error;
+        return false;
+      }
+    },
+
+    async get(key, resume, abortSignal) {
+      const conditions = resume?.version === undefined ? {} : { ifMatch: resume.version };
+      const options = { abortSignal, conditions, maxRetryRequests: 0 };
+      const found = await blob(key).download(resume?.offset, undefined, options).catch(ignoreMissingBlob);
+      if (found === undefined) return undefined;
+      // The reader gets this error too, but may begin later.
+      const body = (found.readableStreamBody as Readable).on("error", () => {});
+      return { body, version: found.etag, isRange: found.contentRange !== undefined };
+    },
+
+    async list(prefix, continuationToken, abortSignal) {
+      const settings = { maxPageSize: PAGE_BLOBS, ...(continuationToken !== undefined && { continuationToken }) };
+      const pages = container.listBlobsFlat({ prefix, abortSignal }).byPage(settings);
+      const page: Sdk.ContainerListBlobFlatSegmentResponse = (await pages.next()).value;
+      return { keys: page.segment.blobItems.map(({ name }) => name), nextToken: page.continuationToken || undefined };
+    },
+
+    delete: (key, abortSignal) => blob(key).delete({ abortSignal }).catch(ignoreMissingBlob),
+
+    // Azure has no sessions. Each upload names its own blocks, so that two uploads of one blob never mix.
+    beginUpload: async () => randomUUID(),
+
+    async putPart({ key, id }, { index, body }, abortSignal) {
+      // All ids of a blob must have the same length. It has at most 50,000 blocks.
+      const blockId = btoa(`${id}-${String(index).padStart(5, "0")}`);
+      await blob(key).stageBlock(blockId, body, body.length, { abortSignal });
+      return blockId;
+    },
+
+    completeUpload: ({ key }, blockIds, _size, abortSignal) =>
+      blob(key).commitBlockList([...blockIds], { abortSignal }),
+
+    // No request removes uncommitted blocks. Nobody sees them, and they expire after a week.
+    abortUpload: async () => {},
+
+    classify(error: Sdk.RestError) {
+      if (codeOf(error)?.startsWith("BlobImmutableDueTo")) return "retention";
+      if (/Authentication|CredentialUnavailable/.test(error.name)) return "credentials";
+      return failureKindOf(error, error.statusCode);
+    },
+
+    async secretsIn({ request }: Sdk.RestError) {
+      const signature = new URL(container.url).searchParams.get("sig") ?? "";
+      const asSent = /[?&]sig=([^&]+)/.exec(container.url)?.[1];
+      // "Bearer TOKEN", or "SharedKey ACCOUNT:SIGNATURE".
+      return [signature, asSent, request?.headers.get("authorization")?.split(/[ :]/).at(-1)];
+    },
+  };
+}

@@ -1,0 +1,69 @@
+/** Sends requests to Google's JSON API, with the default credentials. Google's SDK for storage cannot abort a request. */
+import { request as httpRequest, type IncomingMessage } from "node:http";
+import { request as httpsRequest } from "node:https";
+import { text } from "node:stream/consumers";
+import type * as Library from "google-auth-library";
+import { messageOf } from "../../../base/errors.ts";
+import { loadPackage } from "./object-store.ts";
+
+const SCOPE = "https://www.googleapis.com/auth/devstorage.read_write";
+
+export type Fields = Readonly<Record<string, string>>;
+
+export interface Call {
+  readonly method: string;
+  readonly path: string;
+  readonly query?: Fields;
+  readonly headers?: Fields;
+  readonly body?: Uint8Array;
+}
+
+/** An error of the connection has neither field. */
+export interface GoogleError extends Error {
+  readonly status?: number;
+  /** Those of the request. */
+  readonly secrets?: readonly (string | undefined)[];
+}
+
+/** Throws a `GoogleError`, unless the response has an `expected` status, by default 200. The caller must read the body. */
+export type GoogleClient = (call: Call, signal: AbortSignal, expected?: readonly number[]) => Promise<IncomingMessage>;
+
+/** Throws `BAD_CONFIG` if google-auth-library is not installed. */
+export function googleClient(endpoint: string): GoogleClient {
+  const { GoogleAuth, gcpMetadata } = loadPackage<typeof Library>("google-auth-library", "Google Cloud Storage");
+  // No request needs a project. Without one, the library would run `gcloud` to find it.
+  const auth = new GoogleAuth({ scopes: SCOPE, projectId: "unused" });
+
+  const noCredentials = (error: unknown): never => {
+    // The metadata server of a new pod may be late, and the library would remember that there is none.
+    gcpMetadata.resetIsAvailableCache();
+    // The parser quotes the text around its error, which may be a key.
+    const message = messageOf(error).replace(/Unexpected token.*is not valid JSON/s, "it is not valid JSON");
+    throw Object.assign(new Error(message), { code: "NoCredentials", status: 401 });
+  };
+
+  return async ({ method, path, query, headers, body }, signal, expected = [200]) => {
+    const identity = Object.fromEntries(new Headers(await auth.getRequestHeaders().catch(noCredentials)));
+    const options = { method, signal, headers: { ...identity, ...headers } };
+    const url = new URL(`${endpoint}${path}?${new URLSearchParams(query)}`);
+    const request = url.protocol === "https:" ? httpsRequest : httpRequest;
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      // Google requires a length, also of an empty body.
+      if (method !== "GET") options.headers["content-length"] = `${body?.length ?? 0}`;
+      request(url, options, resolve).on("error", reject).end(body);
+    });
+    const status = response.statusCode!;
+    if (expected.includes(status)) return response;
+    const secrets = [identity.authorization?.replace("Bearer ", ""), query?.upload_id];
+    throw Object.assign(new Error(messageIn(await text(response))), { code: `HTTP ${status}`, status, secrets });
+  };
+}
+
+/** The error of a download is plain text. Other errors are JSON. */
+function messageIn(body: string): string {
+  try {
+    return JSON.parse(body).error.message ?? body;
+  } catch {
+    return body;
+  }
+}
