@@ -3,7 +3,6 @@ import { median } from "../support/statistics.ts";
 import { ratios, type Sample, type Sizes, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
-import { FOLLOWER_CASES } from "./follower.ts";
 import { keysCase } from "./growth.ts";
 import { IDLE_CASES } from "./idle.ts";
 import { SERVING } from "./kubernetes.ts";
@@ -38,6 +37,7 @@ const BASELINE_METRICS = {
   restartMs: "restart time",
   catchUpMs: "catch-up time",
   membersSeconds: "CPU time",
+  roundTrips: "round trips",
 } as const;
 
 export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters">): Verdict[] {
@@ -78,12 +78,6 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
     [DISTANCE_CASES.ttl, 1.5],
   ] as const) {
     add(name, of("quorate", "distance", name, "roundTrips"), "round trips", "<=", bound);
-  }
-  for (const [name, bound] of [
-    [FOLLOWER_CASES.get, 1.5],
-    [FOLLOWER_CASES.lock, 6.5],
-  ] as const) {
-    add(name, of("quorate", "follower", name, "roundTrips"), "round trips", "<=", bound);
   }
   for (const { of: name } of TTL_CASES) {
     add(`put with ttl, ${name}: ops/s`, ratio("put-ttl", name, "opsPerSecond", PLAIN_PUTS), "x plain puts", ">=", 0.5);

@@ -7,11 +7,6 @@ import { median } from "../support/statistics.ts";
 import type { Benchmark, Running, Sizes } from "./comparison.ts";
 import { ROUND_TRIP_MS, withDistantClusters } from "./distant.ts";
 
-export const FOLLOWER_CASES = {
-  get: "linearizable get at a follower",
-  lock: "withLock at a follower, with a read and a fenced write",
-} as const;
-
 type Call = (client: Quorate.Client, library: typeof Quorate) => Promise<unknown>;
 
 const KEY = "balance";
@@ -25,8 +20,8 @@ const deposit: Call = (client, { op, withLock }) =>
   });
 
 const CALLS: readonly (readonly [of: string, call: Call])[] = [
-  [FOLLOWER_CASES.get, (client) => client.get(KEY)],
-  [FOLLOWER_CASES.lock, deposit],
+  ["linearizable get at a follower", (client) => client.get(KEY)],
+  ["withLock at a follower, with a read and a fenced write", deposit],
 ];
 
 export const follower: Benchmark = {
