@@ -66,13 +66,13 @@ const ROWS: readonly Row[] = [
     name: "raft/reads",
     what: "a read and two elections, while members are partitioned twice",
     options: { voters: 3, calm: true, budget: { campaign: 2, read: 1, cut: 2 } },
-    worlds: 42_699,
+    worlds: 42_358,
   },
   {
     name: "raft/late-answer",
     what: "a read, and a late response to a heartbeat before it",
     options: { voters: 3, calm: true, budget: { campaign: 1, read: 1, tick: 1, delay: 1, cut: 1 } },
-    worlds: 79_328,
+    worlds: 77_679,
   },
   {
     name: "raft/learner-read",
@@ -84,7 +84,7 @@ const ROWS: readonly Row[] = [
       calm: true,
       budget: { campaign: 1, read: 1, tick: 1, cut: 1 },
     },
-    worlds: 4_547,
+    worlds: 4_507,
   },
   {
     name: "raft/two-of-five",
@@ -96,7 +96,7 @@ const ROWS: readonly Row[] = [
     name: "raft/late-read",
     what: "two reads and an election; one message is late, and one member is partitioned",
     options: { voters: 3, calm: true, restless: [2], budget: { campaign: 1, read: 2, delay: 1, cut: 1 } },
-    worlds: 74_126,
+    worlds: 68_369,
   },
   {
     name: "raft/duplicate-read",
@@ -108,7 +108,7 @@ const ROWS: readonly Row[] = [
       restless: [2, 3],
       budget: { campaign: 1, read: 2, delay: 1, duplicate: 1, crash: 1, cut: 1 },
     },
-    worlds: 2_955_842,
+    worlds: 2_640_165,
     long: true,
   },
   {
@@ -120,7 +120,7 @@ const ROWS: readonly Row[] = [
       changes: [change(remove(1)), change(remove(3))],
       budget: { campaign: 1, change: 1, read: 1, cut: 1 },
     },
-    worlds: 18_816,
+    worlds: 18_800,
   },
   {
     name: "raft/last-member",
@@ -207,7 +207,7 @@ const ROWS: readonly Row[] = [
     name: "raft/read-rounds",
     what: "two reads, and a late response to a heartbeat before them",
     options: { voters: 3, calm: true, budget: { campaign: 1, read: 2, tick: 1, delay: 1, cut: 1 } },
-    worlds: 632_133,
+    worlds: 595_411,
     long: true,
   },
   {

@@ -44,6 +44,7 @@ const UNSEEN: Readonly<Record<string, string>> = {
   "f2-stuck-window": "violates no invariant: the group only stalls",
   "f3-stuck-probe": "violates no invariant: the group only stalls",
   "r12-commit-held-back": "violates no invariant: the read only takes longer",
+  "r12-read-repeats-probe": "violates no invariant: the leader only sends more",
   "m5-no-auto-leave": "violates no invariant: the group only stays in the joint phase",
   "t4-ignore-refusal-term": "violates no invariant: the group only finds no leader",
   "u2-leak": "concerns a bound on memory, which the small entries do not reach",

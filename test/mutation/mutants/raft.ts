@@ -361,6 +361,15 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     "forwarded-reads",
     "while the leader holds back the commit index",
   ),
+  rule(
+    core("r12-read-repeats-probe", "each forwarded read makes the leader repeat its probe of the sender", [], {
+      in: "sendCommitIndex",
+      find: "const peer = core.peer(to);",
+      replace: 'const peer = core.peer(to); if (peer?.state === "probe") sendHeartbeat(core, peer);',
+    }),
+    "forwarded-reads",
+    "do not repeat the probe",
+  ),
   {
     id: "r3-position-reused",
     catalogue: ["B04"],

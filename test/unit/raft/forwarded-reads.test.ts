@@ -22,6 +22,13 @@ function deliverAll(group: Group): string[] {
   return kinds;
 }
 
+/** Delivers messages until none is in flight. Completes no disk write. Returns their kinds. */
+function drain(group: Group): string[] {
+  const kinds: string[] = [];
+  while (group.network.length > 0) kinds.push(...deliverAll(group));
+  return kinds;
+}
+
 /** Begins a read at member `n`, and takes its request off the network. */
 function delayedRead(group: Group, n: number): Packet {
   group.read(n);
@@ -193,17 +200,35 @@ describe("the sender learns the commit index with the response (R12)", () => {
     expect([group.reads.get(ref)?.index, follower.status().commit]).toEqual([commit, commit]);
   });
 
-  test("while the leader has paused its appends to the sender", () => {
-    const group = led({ voters: 3 });
+  test("after a lost connection: the heartbeat that names the leader has carried it", () => {
+    const group = led({ voters: 3, config: { heartbeatTicks: 1 } });
     group.propose(1);
     deliverAll(group);
     for (const node of group.up) group.completeWrite(node);
     deliverAll(group);
     group.lose();
     group.act(1, (raft) => raft.unreachable(m(2)));
+    group.act(2, (raft) => raft.forgetLeader());
+    group.tick(1);
+    deliverAll(group);
     const ref = group.read(2);
     deliverAll(group);
     deliverAll(group);
     expect([group.reads.get(ref)?.index, group.node(2).raft.status().commit]).toEqual([3, 3]);
   });
+});
+
+test("the reads of a sender that the leader is probing do not repeat the probe, which may be large (R12)", () => {
+  const group = led({ voters: 3, config: { heartbeatTicks: 1 } });
+  group.isolate(2);
+  group.propose(1);
+  group.settle();
+  group.heal();
+  group.act(1, (raft) => raft.unreachable(m(2)));
+  group.tick(1);
+  expect(drain(group)).toContain("append");
+  const refs = Array.from({ length: 10 }, () => group.read(2));
+  expect(drain(group).filter((kind) => kind === "append")).toEqual([]);
+  expect(refs.map((ref) => group.reads.get(ref)?.index)).toEqual(Array(10).fill(3));
+  expect(group.node(2).raft.status().commit).toBe(3);
 });
