@@ -77,7 +77,7 @@ async function deposit({ user, id, amount }) {
   };
   const book = async ({ commitAndRelease, fencingToken }) => {
     log("deposit started", { user, fencingToken });
-    // The next holder may start before the commit returns, so the log ends this one's work after the read.
+    // "deposit stopped" comes before the commit, because the next holder may start before the commit returns.
     const read = client.getText(`balances/${user}`).finally(() => log("deposit stopped", { user, fencingToken }));
     const balance = Number((await read) ?? 0) + amount;
     const writes = [op.put(`balances/${user}`, String(balance))];
