@@ -164,6 +164,13 @@ export const PLATFORM_MUTANTS: readonly Mutant[] = [
     "a missing bucket is not an empty one",
   ),
   target(
+    "gcs-rate-limit-loses",
+    "a create that meets the rate limit counts as lost, although there is no object",
+    { in: "gcsStore", find: "(await exists(name, signal))", replace: "true" },
+    "object-stores",
+    "a create loses at once",
+  ),
+  target(
     "gcs-short-part",
     "a part counts as stored, although the session has kept only some of it",
     { in: "gcsStore", find: "kept >= end", replace: "true" },

@@ -297,6 +297,17 @@ describe("gs:", () => {
     expect(await target.get("a/1", signal)).toBeUndefined();
   });
 
+  test("at the rate limit, a create loses at once if the object exists, and is retried otherwise", async () => {
+    let refusals = 1;
+    const { target, backoffs } = await scriptedStore("gs", ({ kind, apply, fail }) =>
+      kind === "create" && refusals-- > 0 ? fail(429, "rateLimitExceeded") : apply()(),
+    );
+    expect(await target.create("a/1", SMALL, signal)).toBe(true);
+    refusals = Infinity;
+    expect(await target.create("a/1", SMALL, signal)).toBe(false);
+    expect(backoffs).toHaveLength(1);
+  });
+
   test("an error has neither the token nor the session of an upload", async () => {
     const { put } = await scriptedStore("gs", ({ kind, request, apply, fail }) =>
       kind === "part" ? fail(410, "gone", `${request.url} with ${request.headers.authorization}`) : apply()(),

@@ -41,6 +41,9 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
       return undefined;
     });
 
+  const exists = async (key: string, signal: AbortSignal): Promise<boolean> =>
+    (await unlessMissing({ method: "GET", path: object(key) }, key, signal, [200]))?.resume() !== undefined;
+
   return {
     put: (name, body, signal) => put({ name }, body, signal),
 
@@ -49,8 +52,10 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
         await put({ name, ifGenerationMatch: "0" }, body, signal);
         return true;
       } catch (error) {
-        if ((error as GoogleError).status !== 412) throw error;
-        return false;
+        const { status } = error as GoogleError;
+        // Replicas race for one name, and their retries would keep it at its rate limit. Reads have none.
+        if (status === 412 || (status === 429 && (await exists(name, signal)))) return false;
+        throw error;
       }
     },
 
