@@ -163,8 +163,9 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
 
   /**
    * Yields the current values, then each change. Each call starts an independent iteration. A slow reader skips older
-   * updates, but always gets the latest update and the latest valid value. The iteration stops when you leave the loop
-   * or close the watcher. If `signal` aborts or the client closes, the iteration rejects with `CANCELLED`.
+   * updates, but always gets the latest update and the latest valid value. So an `absent` can be its first update of a key.
+   * The iteration stops when you leave the loop or close the watcher. If `signal` aborts or the client closes, the
+   * iteration rejects with `CANCELLED`.
    */
   updates(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<ConfigUpdate<T>> {
     const signal = options?.signal ?? undefined;
@@ -348,7 +349,7 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
   readonly #onReturn: (reader: UpdateIterator<T>) => void;
   readonly #slice: TimeSlice;
   readonly #pending = new Map<string, readonly ConfigUpdate<T>[]>();
-  /** The keys that the reader has seen a value for. Only their deletion is reported. */
+  /** The keys that the reader has got an update for. Their deletion is always reported. */
   readonly #known: Set<string>;
   #waiting: Deferred<IteratorResult<ConfigUpdate<T>, undefined>> | undefined;
   #end: { error: unknown } | undefined;
@@ -363,7 +364,9 @@ class UpdateIterator<T> implements AsyncIterableIterator<ConfigUpdate<T>> {
 
   notify(update: ConfigUpdate<T>): void {
     const { key, kind } = update;
-    if (kind === "absent" && !this.#known.has(key)) this.#pending.delete(key);
+    // The reader may have seen this key in `current`. Without any further update, it would never look there again.
+    const isOnlyPending = this.#pending.size === 1 && this.#pending.has(key);
+    if (kind === "absent" && !this.#known.has(key) && !isOnlyPending) this.#pending.delete(key);
     else this.#pending.set(key, coalesce(this.#pending.get(key), update));
     const waiting = this.#waiting;
     if (waiting === undefined) return;

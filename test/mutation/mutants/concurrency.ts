@@ -490,6 +490,12 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     find: "this.#slice.isOver()",
     replace: "false",
   }),
+  {
+    id: "updates-miss-deletion",
+    what: "a reader of `current` gets no update after the deletion of a key",
+    edits: [{ in: "UpdateIterator.notify", find: "!isOnlyPending", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/concurrency/config-watcher.test.ts", name: "has seen a key only in" },
+  },
   shared("one-client", "shared-try-waits", "a caller that only tries waits", {
     in: "acquireHolder",
     find: "permits, waits } as const;",

@@ -192,6 +192,18 @@ describe("a ConfigWatcher", () => {
     expect(warnings[0]).toContain('"flags/b" at revision 3 is invalid');
   });
 
+  test("a reader that has seen a key only in `current` gets an update after its deletion", async () => {
+    const { client } = await member();
+    await client.txn().then(op.put("flags/a", "true"), op.put("flags/b", "true")).commit();
+    const flags = await ConfigWatcher.open(client, "flags/", v.boolean(), { prefix: true });
+    const updates = flags.updates();
+    expect([await nextUpdates(updates, 1), [...flags.current.keys()]]).toEqual([["true"], ["a", "b"]]);
+    await client.delete("flags/b");
+    await vi.waitFor(() => expect([...flags.current.keys()]).toEqual(["a"]), 60_000);
+    await flags.close();
+    expect(await nextUpdates(updates, 2)).toEqual(["absent", "end"]);
+  });
+
   test("finds the last valid value in the history after a restart", async () => {
     const warnings = processWarnings();
     const { client } = await member();
