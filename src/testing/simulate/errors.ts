@@ -20,7 +20,8 @@ export function isAssertion(error: unknown): boolean {
   return isError(error) && (error.name === "AssertionError" || "matcherResult" in error);
 }
 
-const PROGRAMMING_ERRORS: readonly string[] = ["TypeError", "ReferenceError", "RangeError", "SyntaxError"];
+/** Not `SyntaxError`: `response.json()` throws it if a fault has truncated the body, or has caused an error page. */
+const PROGRAMMING_ERRORS: readonly string[] = ["TypeError", "ReferenceError", "RangeError"];
 
 /**
  * Whether the error or one of its causes is a failed assertion, a programming error, or a wrong request. This is for a

@@ -12,11 +12,14 @@ function polling(poll: (client: Client) => unknown) {
   return simulate(
     (sim) => {
       sim.machine("api", () => createServer(({ socket }) => socket.destroy()).listen(80), { faults: false });
+      // Without a length, a lost connection looks like the end of the body.
+      const truncated = 'HTTP/1.1 200 OK\r\n\r\n{"next":';
+      sim.machine("feed", () => createServer(({ socket }) => socket.end(truncated)).listen(80), { faults: false });
       sim.machine("web", ({ client, signal }) =>
         withShards(client.namespace("app/"), "locks/t", ["ada"], () => poll(client), { signal }),
       );
     },
-    { seeds: 1, members: 1, faults: [], durationMs: 10_000, quiet: true, checks: { determinism: false, idle: false } },
+    { seeds: 1, members: 1, faults: [], durationMs: 20_000, quiet: true, checks: { determinism: false, idle: false } },
   );
 }
 
@@ -34,6 +37,7 @@ test("an error of a fault, or one that the function throws on purpose, does not"
   const errors = new Set<string>();
   const polls = [
     () => fetch("http://api"),
+    () => fetch("http://feed").then((response) => response.json()),
     () => Promise.reject(new StoreError("NO_LEADER", { message: "no leader" })),
     () => Promise.reject(new Error("the shard was lost")),
   ];
@@ -43,5 +47,5 @@ test("an error of a fault, or one that the function throws on purpose, does not"
       throw error;
     }),
   );
-  expect([...errors]).toEqual(["fetch failed", "no leader", "the shard was lost"]);
+  expect([...errors]).toEqual(["fetch failed", expect.stringContaining("JSON"), "no leader", "the shard was lost"]);
 });
