@@ -344,14 +344,17 @@ class ShardReplica {
   async #repeat(shard: string, leadership: LockHandle, schedule: Schedule): Promise<void> {
     const { clock, onShardError } = this.#client.host;
     const { signal, session } = leadership;
+    // Each run and each pause subscribes, which is cheaper on a `Cancellation` than on an `AbortSignal`.
+    const stopped = new Cancellation();
+    onceAborted(signal, () => stopped.abort(() => signal.reason));
     for (;;) {
       const waitMs = schedule.runAt - clock.now();
-      if (waitMs > 0) await this.#context.pause(waitMs, signal);
+      if (waitMs > 0) await this.#context.pause(waitMs, stopped);
       // After a pause of the process, this timer may fire before that of the session.
-      if (!session.isAlive || signal.aborted) return;
+      if (!session.isAlive || stopped.aborted) return;
       this.#hasRun = true;
       try {
-        await this.#runOnce(shard, leadership);
+        await this.#runOnce(shard, leadership, stopped);
         schedule.pauseMs = PAUSE_MS;
       } catch (error) {
         if (!isAbortBy(signal, error)) {
@@ -365,9 +368,9 @@ class ShardReplica {
   }
 
   /** A lock can last for months. Its signal would keep the listeners of all runs, and a record of each `AbortSignal.any`. */
-  async #runOnce(shard: string, leadership: LockHandle): Promise<void> {
-    const [fn, { signal }, run] = [this.#fn, leadership, new Cancellation()];
-    const unsubscribe = onceAborted(signal, () => run.abort(() => signal.reason));
+  async #runOnce(shard: string, leadership: LockHandle, stopped: Cancellation): Promise<void> {
+    const [fn, run] = [this.#fn, new Cancellation()];
+    const unsubscribe = onceAborted(stopped, () => run.abort(() => stopped.reason));
     try {
       await fn(shard, withSignalOf(run, leadership));
     } finally {
