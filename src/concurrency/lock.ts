@@ -246,8 +246,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
       if (isHeld) this.#holder.deleted();
     } catch (error) {
       outcome.resolve(StoreError.is(error) && error.outcome !== "rejected" ? "unknown" : "rejected");
-      // The evicted result may have said that the lock was lost.
-      throw StoreError.is(error, "RESULT_EVICTED") ? forCaller(error, "unknown") : error;
+      throw commitErrorOf(error);
     } finally {
       // The caller needs the outcome of its write. A failed release goes on in the background.
       await this.#awaitRelease(releasing).catch(() => {});
@@ -325,6 +324,18 @@ export class LockHandle<Condition = Compare> extends SharedLockHandle<Condition>
 }
 
 type Committed<T extends readonly Op[]> = TxnResponse<T, readonly []> & { readonly succeeded: true };
+
+/**
+ * The outcome "applied" says that the transaction has run, but its condition may have failed. Only large results show
+ * that it has not, because a failed condition has no results.
+ */
+function commitErrorOf(error: unknown): unknown {
+  if (!StoreError.is(error) || error.outcome !== "applied") return error;
+  const { code, details } = error;
+  if (code === "RESULT_TOO_LARGE" || code === "RESPONSE_TOO_LARGE") return error;
+  const message = "quorate: the result of the commit is lost: read the keys to see whether they were written";
+  return new StoreError(code, { outcome: "unknown", message, details, cause: error });
+}
 
 const released = (): StoreError =>
   new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" });

@@ -89,6 +89,12 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     "is an unknown outcome",
   ),
   commit(
+    "lost-as-applied",
+    "a commit whose result is lost counts as applied",
+    { in: "SharedLockHandle.commit", find: "commitErrorOf(error)", replace: "error" },
+    "may hide a lost lock",
+  ),
+  commit(
     "lost-as-released",
     "a leader whose commit has found the leadership lost does not campaign again",
     { in: "OwnLeaseHolder.#revokeAfter", find: 'outcome !== "lost"', replace: "true" },

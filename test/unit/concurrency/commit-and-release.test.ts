@@ -2,6 +2,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { undecodableResponse } from "../../../src/client/etcd/status.ts";
 import { type Op, op } from "../../../src/client/txn.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
 import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
@@ -140,6 +141,30 @@ describe("after an error", () => {
     });
     expect(caught).toMatchObject({ code: error.code, outcome: "unknown" });
     expect([await keysOf(client), await leasesOf(client)]).toEqual([["a"], 0]);
+  });
+
+  test.each([
+    new StoreError("RESULT_EVICTED", { outcome: "applied" }),
+    undecodableResponse(new Error("a new field"), false),
+  ])("$code may hide a lost lock, so the error does not say that the write was applied", async (error) => {
+    const { client } = await member();
+    const lock = await acquireLock(client, "locks/a");
+    interceptTxn(client, async (send) => {
+      await client.delete("locks/a/", { prefix: true });
+      await send();
+      throw error;
+    });
+    const caught = await failure(lock.commitAndRelease(op.put("a", "1")));
+    expect(await keysOf(client)).toEqual([]);
+    expect(caught).toMatchObject({ code: error.code, outcome: "unknown" });
+    expect(caught.message).not.toContain("was applied");
+  });
+
+  test.each(["RESULT_TOO_LARGE", "RESPONSE_TOO_LARGE"] as const)("%s keeps the outcome applied", async (code) => {
+    const { client } = await member();
+    const lock = await acquireLock(client, "locks/a");
+    interceptTxn(client, (send) => send().then(() => Promise.reject(new StoreError(code, { outcome: "applied" }))));
+    expect(await failure(lock.commitAndRelease(op.put("a", "1")))).toMatchObject({ code, outcome: "applied" });
   });
 });
 
