@@ -12,14 +12,13 @@ import type { Backups } from "../server/backup/backups.ts";
 import type { EarlyCompactor } from "../server/quota/early-compactor.ts";
 import { memberQuotas, type Quota } from "../server/quota/quota.ts";
 import type { MembershipCommand } from "../state-machine/command.ts";
+import { type Action, isSealedOrDue, type LeaderState, nextAction } from "./action.ts";
 import { fitsWithoutHistory, type SizeOn } from "./capacity.ts";
 import {
-  areAllClosing,
   type Decision,
   decide,
   dependsOnTime,
   GATHER_LAST_MS,
-  hasHandoverFailed,
   isStaying,
   isTooSlow,
   mayVote,
@@ -117,7 +116,7 @@ export class Executor {
    * this member gives up its leadership first. Returns undefined unless this member leads.
    */
   run(given: Policy, reports: readonly Report[], transfers: boolean): Omit<Plan, "isForming"> | undefined {
-    const { raftHost, clock, drainMs } = this.#options;
+    const { raftHost, clock, backups } = this.#options;
     const now = clock.now();
     const isConnectedTo = (id: MemberId): boolean => raftHost.connectedSince(id) !== undefined;
     const sight = { now, self: raftHost.id, members: raftHost.machine.members(), reports, isConnectedTo };
@@ -136,29 +135,17 @@ export class Executor {
     const policy = { ...given, swapAfterMs: given.swapAfterMs * 2 ** this.#backoff.level };
     const observation = this.#observe(sight);
     const { members, shortages } = observation;
-    const successors = members.filter((each) => !each.isLeader && !each.isLearner && isStaying(policy, each));
-    const { isSealed } = raftHost.machine.generation;
-    const isOutOfTime = !areAllClosing(observation) && hasHandoverFailed(policy, observation);
-    const mustSeal = isOutOfTime || areAllClosing(observation);
-    const isSealing = isSealed || (this.#options.backups?.hasTarget === true && mustSeal);
+    const leader: LeaderState = {
+      hasActionInFlight: this.#pending !== undefined,
+      isSealed: raftHost.machine.generation.isSealed,
+      isJoint: isJoint(raftHost.conf),
+      isRemoved: !raftHost.conf.voters.includes(raftHost.id),
+      hasBackupTarget: backups?.hasTarget === true,
+      wantsTransfer: transfers && !this.#leading.hasTransferred,
+    };
+    const isSealing = isSealedOrDue(policy, observation, leader);
     this.#allClosingSince = isSealing ? (this.#allClosingSince ?? now) : undefined;
-    let decision: Decision;
-    if (this.#pending !== undefined) decision = this.#pending;
-    else if (isSealed) decision = this.#uploadSeal(reports);
-    else if (isJoint(raftHost.conf)) decision = { kind: "wait", reason: "a swap is in flight" };
-    else if (!raftHost.conf.voters.includes(raftHost.id)) decision = { kind: "wait", reason: "the leader was removed" };
-    else if (isSealing) decision = this.#seal(reports, term, isOutOfTime);
-    else if (transfers && successors.length > 0 && !this.#leading.hasTransferred) {
-      this.#leading.hasTransferred = true;
-      decision = { kind: "wait", reason: "the leader is shutting down" };
-      const ids = successors.map(({ id }) => id);
-      this.#track(decision, raftHost.handOver(ids, drainMs));
-    } else {
-      decision = this.#decide(policy, observation);
-      const isCopying = members.some((each) => each.isLearner && each.isConnected && !each.isCaughtUp);
-      if ("promote" in decision || "spare" in decision) this.#track(decision, this.#execute(decision, members, term));
-      else if (decision.kind === "wait" || isCopying) this.#wakeSoon();
-    }
+    const decision = this.#perform(nextAction(policy, observation, leader), policy, observation, reports, term);
     const { commit, progress } = raftHost.status();
     const isLogIdle = commit === this.#lastCommit && progress.every(({ match }) => match >= commit);
     this.#lastCommit = commit;
@@ -186,6 +173,42 @@ export class Executor {
         otherClusters: [],
       },
     };
+  }
+
+  /** Starts the action. Returns the decision that the leader's plan tells the other replicas. */
+  #perform(action: Action, policy: Policy, observation: Observation, reports: readonly Report[], term: Term): Decision {
+    switch (action.kind) {
+      case "continue":
+        return this.#pending!;
+      case "uploadSeal":
+        return this.#uploadSeal(reports);
+      case "wait":
+        return action;
+      case "seal":
+        return this.#seal(reports, term, action.isOutOfTime);
+      case "transfer":
+        return this.#transfer(action.successors);
+      case "decide":
+        return this.#changeMembership(policy, observation, term);
+    }
+  }
+
+  #transfer(successors: readonly ObservedMember[]): Decision {
+    const { raftHost, drainMs } = this.#options;
+    this.#leading!.hasTransferred = true;
+    const wait = { kind: "wait", reason: "the leader is shutting down" } as const;
+    const ids = successors.map(({ id }) => id);
+    this.#track(wait, raftHost.handOver(ids, drainMs));
+    return wait;
+  }
+
+  #changeMembership(policy: Policy, observation: Observation, term: Term): Decision {
+    const { members } = observation;
+    const decision = this.#decide(policy, observation);
+    const isCopying = members.some((each) => each.isLearner && each.isConnected && !each.isCaughtUp);
+    if ("promote" in decision || "spare" in decision) this.#track(decision, this.#execute(decision, members, term));
+    else if (decision.kind === "wait" || isCopying) this.#wakeSoon();
+    return decision;
   }
 
   /**

@@ -135,6 +135,7 @@ const PURE_PATHS = [
   "src/kv",
   "src/lease",
   "src/state-machine",
+  "src/autopilot/action.ts",
   "src/autopilot/capacity.ts",
   "src/autopilot/decide.ts",
   "src/autopilot/observer.ts",

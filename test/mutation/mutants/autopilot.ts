@@ -329,7 +329,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   gray(
     "no-late-seal",
     "the last voters do not seal while a hung learner stays",
-    { in: "Executor.run", find: "hasHandoverFailed(policy, observation)", replace: "false" },
+    { in: "isSealedOrDue", find: "hasHandoverFailed(policy, observation)", replace: "false" },
     "the voters seal",
   ),
   gray(
