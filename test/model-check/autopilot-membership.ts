@@ -1,5 +1,5 @@
 /**
- * Model checking of the autopilot's membership changes: swap, shrink, self-replacement, growth, standbys and zones.
+ * Model checking of the autopilot's membership changes: swap, shrink, self-replacement, growth, standbys, limps and zones.
  * The leader's decision, the member store and Raft's configuration changes are real code. The log is modelled: a change is applied
  * at any later time, if a quorum runs. Which member leads does not matter.
  */
@@ -26,6 +26,8 @@ export interface Options {
   readonly fresh?: number;
   /** The replicas are a fixed list. */
   readonly isListed?: boolean;
+  /** A standby may get the vote of a working voter at once. By default, it waits for as long as a silent voter may. */
+  readonly skipsStabilization?: boolean;
   /** One letter for each machine. By default, each machine is a zone. */
   readonly zones?: string;
   /**
@@ -40,10 +42,10 @@ export interface Options {
 /**
  * "start" starts a stopped machine, and "wipe" restarts one with an empty disk. "move" does that at a new address.
  * "cut" is a network partition of one machine. "park" is a step that times out, and may still be applied later. "hang"
- * stops a disk, and "loop" makes a replica one that keeps crashing.
+ * stops a disk, and "loop" makes a replica one that keeps crashing. "limp" makes a member limp, and "heal" ends that.
  */
 type Budget = Partial<
-  Record<"crash" | "wipe" | "move" | "start" | "sigterm" | "cut" | "park" | "hang" | "loop", number>
+  Record<"crash" | "wipe" | "move" | "start" | "sigterm" | "cut" | "park" | "hang" | "loop" | "limp" | "heal", number>
 >;
 
 /** Later machines are newer. */
@@ -55,6 +57,8 @@ interface Machine {
   data: "none" | "empty" | "complete";
   isHung?: true;
   isLooping?: true;
+  /** The leader remembers a past limp until the process restarts. */
+  limp?: "now" | "past";
   /** Only a deploy reads this. */
   isReady?: boolean;
 }
@@ -85,12 +89,12 @@ interface State {
 
 const TARGET = 3;
 const LONG_MS = 30_000;
-const policyOf = ({ standbys, deploy, isListed }: Options): Policy => ({
+const policyOf = ({ standbys, deploy, isListed, skipsStabilization }: Options): Policy => ({
   voters: TARGET,
   standbys: standbys ?? (deploy ? AUTOPILOT_DEFAULTS.standbys : 0),
   listed: isListed ? [..."abcdefgh"] : undefined,
   swapAfterMs: LONG_MS,
-  stabilizationMs: LONG_MS,
+  stabilizationMs: skipsStabilization ? 0 : LONG_MS,
 });
 const nameOf = (machine: number): string => "abcdefgh"[machine]!;
 const urlOf = (machine: number, port: number): string => `ws://${nameOf(machine)}:${port}`;
@@ -118,11 +122,13 @@ function observe(o: Options, state: State): Observation {
     startedAt: i,
     ageMs: ms,
     crashes: state.machines[i]!.isLooping ? 2 : 0,
+    hasLimped: state.machines[i]!.limp !== undefined,
   });
   const members = state.members.map(({ id, machine: i, url, isLearner, hasClosed }) => {
     const machine = state.machines[i]!;
     const isAlive = machine.id === id && isReachable(machine);
     const isClosing = isAlive ? machine.run !== "up" : hasClosed;
+    const isCaughtUp = works(state, id) && machine.data === "complete";
     return {
       ...traitsOf(id, i),
       peerUrls: [url],
@@ -136,7 +142,9 @@ function observe(o: Options, state: State): Observation {
       stalledMs: isAlive && !machine.isHung ? 0 : ms,
       laggingMs: isAlive && !machine.isHung ? 0 : ms,
       shutdown: isClosing ? ("closing" as const) : ("no" as const),
-      isCaughtUp: works(state, id) && machine.data === "complete",
+      isCaughtUp,
+      limp: isCaughtUp && machine.limp === "now" ? { commitMs: 10, lagMs: 700 } : undefined,
+      hasRecovered: isCaughtUp && machine.limp === "past" && state.isLate,
     };
   });
   const spares = state.machines.flatMap(({ id, port, run, isCut, data }, i) => {
@@ -159,8 +167,15 @@ function lead(o: Options, state: State): void {
   const voters = observation.members.filter(({ isLearner }) => !isLearner);
   const healthy = voters.filter(({ isCaughtUp, shutdown }) => isCaughtUp && shutdown === "no");
   const removed = decision.kind === "change" ? decision.remove : [];
-  if (o.zones === undefined && removed.some((member) => healthy.includes(member) && member.crashes === 0)) {
+  const displaced = removed.filter((member) => healthy.includes(member) && member.crashes === 0);
+  if (o.zones === undefined && displaced.some(({ limp }) => limp === undefined)) {
     throw new Error("a healthy voter is removed");
+  }
+  if (displaced.length > 0 && voters.some(({ isConnected }) => !isConnected)) {
+    throw new Error("a vote moves while another voter is down");
+  }
+  if (displaced.length > 0 && decision.kind === "change" && decision.promote.some(({ limp }) => limp !== undefined)) {
+    throw new Error("a vote moves to a standby that limps");
   }
   const command = JSON.stringify(commandOf(decision, observation.members), (_, value) =>
     typeof value === "bigint" ? { id: Number(value) } : value,
@@ -271,6 +286,7 @@ function start(state: State, i: number, losesDisk: boolean): void {
   // A process without data draws a new id.
   if (machine.data === "none") machine.id += 1;
   machine.run = "up";
+  delete machine.limp;
   state.isLate = false;
   for (const member of state.members) if (member.id === machine.id) member.hasClosed = false;
 }
@@ -335,6 +351,8 @@ export class MembershipModel extends ActionModel<State> {
       on("sigterm", "gets SIGTERM", (own) => Object.assign(own, { run: "closing" }));
       if (machine.data !== "none") on("hang", "has a disk that hangs", (own) => Object.assign(own, { isHung: true }));
       on("loop", "keeps crashing", (own) => Object.assign(own, { isLooping: true }));
+      if (machine.data === "complete") on("limp", "limps", (own) => Object.assign(own, { limp: "now" }));
+      if (machine.limp === "now") on("heal", "stops limping", (own) => Object.assign(own, { limp: "past" }));
       if (!machine.isCut) on("cut", "is cut off", (own) => Object.assign(own, { isCut: true }));
     });
     return actions;
@@ -422,7 +440,9 @@ export class MembershipModel extends ActionModel<State> {
     const expected = votersOf(state).length === 1 && running.length < TARGET ? 1 : Math.min(running.length, TARGET);
     if (voting.length < expected)
       throw new Error(`${running.length} replicas run, but only ${voting.length} of them vote`);
-    const sound = state.machines.flatMap((machine, i) => (running.includes(machine) && !machine.isLooping ? [i] : []));
+    const usable = running.filter(({ isLooping, limp }) => !isLooping && limp !== "now");
+    const sound = usable.filter(({ limp }) => limp === undefined).map((machine) => state.machines.indexOf(machine));
+    if (sound.length >= TARGET && voting.some(({ limp }) => limp !== undefined)) throw new Error("a voter limps");
     if (sound.length >= TARGET && voting.some(({ crashes }) => crashes > 0)) throw new Error("a voter keeps crashing");
     const copies = Math.min(running.length, Math.max(TARGET, voting.length) + policy.standbys);
     if (withData.length < copies || (withData.length > copies && this.#options.zones === undefined)) {
@@ -432,7 +452,9 @@ export class MembershipModel extends ActionModel<State> {
     if (policy.standbys > 0 && sound.length > 0 && !withData.some(({ name }) => name === newest)) {
       throw new Error("the newest replica does not have the data");
     }
-    const zones = new Set(sound.map((i) => this.#options.zones?.[i] ?? i)).size;
+    const zones = new Set(
+      usable.map((machine) => state.machines.indexOf(machine)).map((i) => this.#options.zones?.[i] ?? i),
+    ).size;
     if (zones >= TARGET && new Set(voting.map(({ zone }) => zone)).size < TARGET) {
       throw new Error("the loss of one zone would stop the cluster");
     }

@@ -702,6 +702,25 @@ export const CASES: readonly Case[] = [
     long: true,
   },
   {
+    name: "autopilot/limp",
+    what: "three voters and a spare. One limps, and one crashes",
+    model: membership({ voters: 3, spares: 1, skipsStabilization: true, budget: { limp: 1, crash: 1 } }),
+    worlds: 562,
+  },
+  {
+    name: "autopilot/limp-standby",
+    what: "three voters and a standby. Two limp, and one gets SIGTERM",
+    model: membership({ voters: 3, standbys: 1, spares: 0, budget: { limp: 2, sigterm: 1 } }),
+    worlds: 5_190,
+    long: true,
+  },
+  {
+    name: "autopilot/limp-zones",
+    what: "three voters in three zones, and a spare in one of these. One limps, and recovers",
+    model: membership({ voters: 3, spares: 1, zones: "xyzx", budget: { limp: 1, heal: 1 } }),
+    worlds: 172,
+  },
+  {
     name: "autopilot/zones",
     what: "three voters in one zone, and spares in three zones. One crashes",
     model: membership({ voters: 3, spares: 3, zones: "xxxxyz", budget: { crash: 1 } }),

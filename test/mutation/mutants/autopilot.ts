@@ -1,6 +1,48 @@
+import type { Edit } from "../../support/mutate.ts";
 import { churn, generation, gray, job, type Mutant, modelled, pilot, platform, room } from "../mutant.ts";
 
+/** Breaks a decision of the autopilot. The probe is the scenarios in `test/unit/autopilot/testdata`. */
+const scenario = (id: string, what: string, edit: Edit): Mutant => ({
+  id: `pilot-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/autopilot/decide.test.ts", name: "scenarios of" },
+});
+
 export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
+  scenario("moves-beside-a-failure", "a vote moves while another voter is down", {
+    in: "moveVote",
+    find: "staying.length < voters.length",
+    replace: "false",
+  }),
+  scenario("shrinks-to-lagging", "a shrink keeps a voter that lags", {
+    in: "shrink",
+    find: "staying.filter(({ isCaughtUp }) => isCaughtUp)",
+    replace: "staying",
+  }),
+  scenario("gives-up-handover", "a handover counts as failed although a member can take over", {
+    in: "hasHandoverFailed",
+    find: "!members.some(mayTakeOver)",
+    replace: "true",
+  }),
+  modelled(
+    "limp-moves-beside-a-failure",
+    "the vote of a limping voter moves while another voter is down",
+    { in: "moveVote", find: "staying.length < voters.length", replace: "false" },
+    "limp",
+  ),
+  modelled(
+    "promotes-limping",
+    "a standby that limps gets the vote of a limping voter",
+    { in: "moveVote", find: "swap(limping, sound,", replace: "swap(limping, stable," },
+    "limp-standby",
+  ),
+  modelled(
+    "forgets-recovered",
+    "a replica that has limped never gets a copy for its zone",
+    { in: "zoneStandbys", find: "ZONE_STANDBYS_MAX", replace: "0" },
+    "limp-zones",
+  ),
   pilot(
     "unlisted-votes",
     "a name that is not in the list gets a vote",

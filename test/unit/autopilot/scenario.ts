@@ -1,5 +1,5 @@
 /**
- * Scenarios for `decide()` as text. A blank line separates two of them:
+ * Scenarios for `decide()` and `nextAction()` as text. A blank line separates two of them:
  *
  *     # The title
  *     voter a b
@@ -14,11 +14,16 @@
  * Other lines: `policy: voters=5 standbys=0 listed=a,b,c swapAfter=9s` changes the defaults. `replaced c` is a name that
  * was replaced in the last minute. `retiring d` stays, but still moves its old data aside.
  *
+ * With a line such as `leader: target transfers`, the scenario asks for the executor's action instead. See `LEADER`.
+ *
  * Write the expectation by hand, from the decision records. Nothing generates it, because that would also record a bug.
  */
+import { type Action, isSealedOrDue, type LeaderState, nextAction } from "../../../src/autopilot/action.ts";
 import {
+  areAllClosing,
   type Decision,
   decide,
+  dependsOnTime,
   hasHandoverFailed,
   isTooSlow,
   type Observation,
@@ -35,7 +40,13 @@ interface Scenario {
   readonly expected: string;
 }
 
-type Replica = ObservedMember & { readonly needsNoSnapshot?: boolean };
+interface Input {
+  readonly policy: Policy;
+  readonly observation: Observation;
+  readonly leader: LeaderState | undefined;
+}
+
+type Replica = ObservedMember & { readonly needsNoSnapshot?: boolean; readonly sendsNoReport?: boolean };
 type Setters<T> = Readonly<Record<string, (value?: string) => Partial<T>>>;
 
 const urlOf = (host?: string): string => `ws://${host}:7401`;
@@ -58,6 +69,8 @@ const TRAITS: Setters<Replica> = {
   late: () => ({ isLate: true }),
   diskFull: () => ({ isDiskFull: true }),
   sealed: () => ({ needsNoSnapshot: true }),
+  unlinked: () => ({ sendsNoReport: true }),
+  started: (time) => ({ startedAt: msOf(time) }),
   crashes: (count) => ({ crashes: Number(count) }),
   age: (time) => ({ ageMs: msOf(time) }),
   address: (host) => ({ peerUrls: [urlOf(host)] }),
@@ -68,6 +81,24 @@ const POLICY: Setters<Policy> = {
   standbys: (count) => ({ standbys: Number(count) }),
   listed: (names) => ({ listed: names?.split(",") }),
   swapAfter: (time) => ({ swapAfterMs: msOf(time) }),
+};
+
+const LEADER: Setters<LeaderState> = {
+  busy: () => ({ hasActionInFlight: true }),
+  sealed: () => ({ isSealed: true }),
+  joint: () => ({ isJoint: true }),
+  removed: () => ({ isRemoved: true }),
+  target: () => ({ hasBackupTarget: true }),
+  transfers: () => ({ wantsTransfer: true }),
+};
+
+const PLAIN_LEADER: LeaderState = {
+  hasActionInFlight: false,
+  isSealed: false,
+  isJoint: false,
+  isRemoved: false,
+  hasBackupTarget: false,
+  wantsTransfer: false,
 };
 
 export function parseScenarios(text: string): readonly Scenario[] {
@@ -82,7 +113,11 @@ export function parseScenarios(text: string): readonly Scenario[] {
 
 /** The decision, and then one line for each of its effects on the replicas. */
 export function decisionText(input: readonly string[]): string {
-  const { policy, observation } = parseInput(input);
+  const { policy, observation, leader } = parseInput(input);
+  if (leader !== undefined) {
+    const action = actionText(nextAction(policy, observation, leader));
+    return isSealedOrDue(policy, observation, leader) ? `${action}\nthe plan announces a seal` : action;
+  }
   const { members, spares } = observation;
   const decision = decide(policy, observation);
   const settled = decision.kind === "idle" ? decision.settled : [];
@@ -90,15 +125,23 @@ export function decisionText(input: readonly string[]): string {
   const closing = members.filter(({ isAlive, shutdown }) => isAlive && shutdown !== "no");
   const tooSlow = members.filter((member) => isTooSlow(policy, member));
   return [
-    decision.reason === undefined ? actionOf(decision) : `${actionOf(decision)}: ${decision.reason}`,
+    decision.reason === undefined ? stepText(decision) : `${stepText(decision)}: ${decision.reason}`,
     ...listOf("ready:", ready),
     ...listOf("may stop:", releasesClosing(decision) ? closing : []),
     ...listOf("too slow:", tooSlow),
     ...(hasHandoverFailed(policy, observation) ? ["the handover has failed"] : []),
+    ...(areAllClosing(observation) ? ["all replicas are closing"] : []),
+    ...(decision.kind === "idle" && !dependsOnTime(policy, observation) ? ["the leader needs no tick"] : []),
   ].join("\n");
 }
 
-function actionOf(decision: Decision): string {
+function actionText(action: Action): string {
+  if (action.kind === "wait") return `wait: ${action.reason}`;
+  if (action.kind === "transfer") return listOf("transfer to", action.successors).join();
+  return action.kind === "seal" && action.isOutOfTime ? "seal at once" : action.kind;
+}
+
+function stepText(decision: Decision): string {
   if (decision.kind === "add") return `add ${decision.spare.name}`;
   if (decision.kind !== "change") return decision.kind;
   const action = [...listOf("promote", decision.promote), ...listOf("remove", decision.remove)].join(", ");
@@ -109,29 +152,36 @@ function listOf(label: string, replicas: readonly { readonly name: string }[]): 
   return replicas.length === 0 ? [] : [[label, ...replicas.map(({ name }) => name)].join(" ")];
 }
 
-function parseInput(lines: readonly string[]): { readonly policy: Policy; readonly observation: Observation } {
+function parseInput(lines: readonly string[]): Input {
   let policy: Policy = { ...AUTOPILOT_DEFAULTS, listed: undefined };
   const members: Replica[] = [];
   const spares: Observation["spares"][number][] = [];
   const recentlyReplaced: string[] = [];
   let isAnyStaying = false;
+  let leader: LeaderState | undefined;
   for (const line of lines) {
     const [head = "", settings] = line.split(": ");
     const [kind, ...names] = head.split(" ");
     if (kind === "policy") policy = withSettings(policy, POLICY, settings);
+    else if (kind === "leader") leader = withSettings(PLAIN_LEADER, LEADER, settings);
     else if (kind === "replaced") recentlyReplaced.push(...names);
     else if (kind === "retiring") isAnyStaying = true;
     else if (kind === "voter" || kind === "learner" || kind === "spare") {
       for (const name of names) {
         const replica = withSettings(healthy(name, members.length + spares.length + 1), TRAITS, settings);
-        const { isLearner: _, ...spare } = replica;
-        if (kind === "spare") spares.push({ ...spare, peerUrl: replica.peerUrls[0]! });
+        if (kind === "spare") spares.push(spareOf(replica));
         else members.push({ ...replica, isLearner: kind === "learner" });
-        isAnyStaying ||= replica.isAlive && replica.shutdown === "no";
+        isAnyStaying ||= replica.isAlive && !replica.sendsNoReport && replica.shutdown === "no";
       }
     } else cannotParse(line);
   }
-  return { policy, observation: { members, spares, isAnyStaying, recentlyReplaced } };
+  return { policy, leader, observation: { members, spares, isAnyStaying, recentlyReplaced } };
+}
+
+/** A spare has none of the fields of a member, so a decision that reads one by mistake gets `undefined` here too. */
+function spareOf(replica: Replica): Observation["spares"][number] {
+  const { id, name, zone, startedAt, ageMs, crashes, hasLimped, needsNoSnapshot, peerUrls } = replica;
+  return { id, name, zone, startedAt, ageMs, crashes, hasLimped, needsNoSnapshot, peerUrl: peerUrls[0]! };
 }
 
 function withSettings<T>(defaults: T, setters: Setters<T>, settings: string | undefined): T {
