@@ -3,20 +3,27 @@
 import { type Quotas, quotasOf } from "../platform/limits.ts";
 import type { Resources } from "../platform/world.ts";
 
-/** What the store would count against the quotas of a replica. */
+/** Returns how many bytes the cluster's data would count against each quota of this replica. */
 export type SizeOn = (replica: Pick<Resources, "isDiskInMemory">) => Quotas;
 
 /** The largest store that a replica's volume and memory allow. An absent size sets no limit. */
 export type Capacity = { readonly [K in keyof Quotas]?: number | undefined } & Pick<Resources, "isDiskInMemory">;
 
-/** Equal volumes and machines report slightly different sizes. A capacity counts as smaller below this share of another. */
+/**
+ * A replica counts as smaller than another only if its capacity is below this share of the other's. Equal volumes and
+ * machines report slightly different sizes.
+ */
 const SMALLER_AT = 0.9;
-/** With more live data than this share of a capacity, a few writes would undo each compaction. */
+/**
+ * The leader compacts to make room for a spare only if the live data is at most this share of the spare's capacity.
+ * With more, a few writes would undo each compaction.
+ */
 const COMPACT_BELOW = 0.9;
 
 /**
- * A quota counts where it follows from the machine, because a member above it would raise the alarm for all. Where the user
- * has set it, or has turned it off, only the size of the machine counts.
+ * Computes a replica's capacity from its memory limit and its volume. Where a quota is derived from these, the quota is
+ * the limit, because a member above its quota would raise the alarm for the whole cluster. Where the user has set the
+ * quota, or has turned it off, the limit is the whole size of the volume or memory.
  */
 export function capacityOf(resources: Resources, quotaBackendBytes: number): Capacity {
   const [own, unlimited] = [quotasOf(resources, quotaBackendBytes), quotasOf({}, quotaBackendBytes)];
@@ -34,8 +41,9 @@ export function capacityOf(resources: Resources, quotaBackendBytes: number): Cap
 }
 
 /**
- * Whether a replica must get no copy, because of one resource. `holders` are the members that have the data. A full store is
- * above their capacity too, so a replica that is as large as one of them always gets it.
+ * Whether a replica has too little of one resource for the data, so that it must get no copy. `holders` are the
+ * capacities of the members that have the data. A full store exceeds their capacities too, so a replica that is as
+ * large as one of them is never too small.
  */
 export function isTooSmall(
   resource: keyof Quotas,

@@ -20,21 +20,27 @@ import { LEARNERS_MAX } from "../state-machine/members.ts";
 import { isSameAddress } from "../transport/address.ts";
 import { betterZone, crowded, spread } from "./zones.ts";
 
-/** "closing" begins with `handover()` or `close()`. "leaving": the application has called `close({ leave: true })`. */
+/**
+ * Whether a replica is shutting down. It is "closing" after the application has called `handover()` or `close()`, and
+ * "leaving" after `close({ leave: true })`.
+ */
 export type Shutdown = "no" | "closing" | "leaving";
 
 interface ObservedReplica {
   readonly id: MemberId;
   readonly name: string;
-  /** Its option `zone`, or else its host. */
+  /** The replica's option `zone`, or else the host of its peer address. */
   readonly zone: string;
-  /** When its process started, by its own wall clock. So all leaders agree on which replica is the newest. */
+  /**
+   * When the replica's process started, by its own wall clock. All leaders see the same value, so they agree on which
+   * replica is the newest.
+   */
   readonly startedAt: number;
   /** For how long the leader has known this process. */
   readonly ageMs: number;
-  /** How often it has lately restarted without closing. */
+  /** How often the replica has restarted without a graceful close in the last ten minutes. At most 2. */
   readonly crashes: number;
-  /** This process has lately limped, or has stalled as a voter. */
+  /** In the last ten minutes, this process has limped (was much slower than a quorum), or has stalled as a voter. */
   readonly hasLimped?: boolean | undefined;
 }
 
@@ -43,37 +49,50 @@ export interface ObservedMember extends ObservedReplica {
   readonly peerUrls: readonly string[];
   readonly isLearner: boolean;
   readonly isLeader: boolean;
-  /** It has a Raft connection to the leader, or is the leader. */
+  /** The member has a Raft connection to the leader, or is the leader. */
   readonly isConnected: boolean;
-  /** It is connected, or its process reports that it is still opening its data. */
+  /** The member is connected, or its process sends reports, for example while it still opens its data. */
   readonly isAlive: boolean;
-  /** Each new leader counts from 0. */
+  /**
+   * For how long the leader has had neither a connection nor a report from the member. Each new leader counts from 0.
+   */
   readonly silentMs: number;
-  /** For how long it has been alive without a connection. Followers count too, so a new leader does not begin at 0. */
+  /**
+   * For how long the member's process has sent reports without a Raft connection, as it does while it opens its data.
+   * Followers measure this time too, so a new leader does not begin at 0.
+   */
   readonly openingMs: number;
-  /** What it reported last, even if it has exited since. */
+  /** The shutdown state in the member's last report. It stays after the process has exited. */
   readonly shutdown: Shutdown;
-  /** For how long it has reported that. Each new leader counts from 0. */
+  /** For how long the member has reported its current `shutdown`. Each new leader counts from 0. */
   readonly shutdownMs: number;
-  /** It is connected, and follows the log closely. */
+  /** The member is connected, and its log is at most an election timeout behind the leader's. */
   readonly isCaughtUp: boolean;
   readonly laggingMs: number;
-  /** For how long it has made no progress, although it has not caught up. */
+  /** For how long the member has been behind without getting any entry, or any part of a snapshot. */
   readonly stalledMs: number;
-  /** Never set for the leader, which transfers instead. */
+  /**
+   * Set while the member persists entries much later than a quorum. Never set for the leader, which transfers its
+   * leadership instead.
+   */
   readonly limp?: Limp | undefined;
-  /** It has limped, and has since been caught up for long enough to vote for its zone. */
+  /**
+   * The member has limped, but has since been caught up for long enough. It may get a vote again if its zone needs one.
+   */
   readonly hasRecovered?: boolean | undefined;
   readonly isUnresponsive?: boolean | undefined;
   readonly isLate?: boolean | undefined;
-  /** It reports that a snapshot has not fit on its disk. */
+  /** The member reports that its disk was too full for a snapshot. */
   readonly isDiskFull?: boolean | undefined;
 }
 
-/** A replica without data that is not closing, and has room for the data. No member has ever had its id. */
+/**
+ * A spare that the leader can add as a learner: it has no data, is not closing, and has room for the data. No member
+ * has ever had its id.
+ */
 interface ObservedSpare extends ObservedReplica {
   readonly peerUrl: string;
-  /** The replica is a spare with the sealed state from which the generation has begun. */
+  /** The spare has the sealed state from which this generation began on its disk, so it can join without a snapshot. */
   readonly needsNoSnapshot?: boolean | undefined;
 }
 
@@ -90,19 +109,25 @@ export interface Policy {
 export interface Observation {
   readonly members: readonly ObservedMember[];
   readonly spares: readonly ObservedSpare[];
-  /** Some linked replica is not closing, and has room for the data. It may be neither a member nor a spare yet, while it moves old data aside. */
+  /**
+   * At least one replica that sends reports is not closing, and has room for the data. That replica need not be in
+   * `members` or `spares`: it may still be moving its old data aside.
+   */
   readonly isAnyStaying: boolean;
-  /** Names whose voter was replaced within the last minute. */
+  /**
+   * The names of the voters that the leader has removed within the last minute. A new replica with such a name does not
+   * replace a voter at once again.
+   */
   readonly recentlyReplaced: readonly string[];
 }
 
-/** One entry in the log. If it changes several voters, Raft uses a joint configuration. */
+/** A membership change that is one entry in the log. If it changes several voters, Raft uses a joint configuration. */
 interface Change {
   readonly kind: "change";
   readonly promote: readonly ObservedMember[];
   readonly remove: readonly ObservedMember[];
   readonly reason: string;
-  /** A timer has caused it, so the removed voter may only be slow. */
+  /** A voter is removed because of a timeout, and not because it is known to be gone. That voter may only be slow. */
   readonly isGuess?: boolean;
 }
 
@@ -110,11 +135,11 @@ export type Step = Change | { readonly kind: "add"; readonly spare: ObservedSpar
 
 export type Decision =
   | Step
-  /** A closing voter must not stop yet. */
+  /** No step is possible now, and the closing voters must keep running. */
   | { readonly kind: "wait"; readonly reason: string }
   /**
    * No step is possible or needed now. `reason` is set if the cluster is not as it should be. `settled` are the spares
-   * and learners that may be ready.
+   * and learners that have all the data that they should have, so they may report that they are ready.
    */
   | { readonly kind: "idle"; readonly reason: string | undefined; readonly settled: readonly MemberId[] };
 
@@ -123,38 +148,68 @@ interface Groups {
   readonly voters: readonly ObservedMember[];
   /** The voters that work, and are not closing. */
   readonly staying: readonly ObservedMember[];
-  /** The voters whose processes wait for a successor. */
+  /** The voters that are shutting down and still run. Their processes wait for a successor. */
   readonly closing: readonly ObservedMember[];
-  /** The other voters that should be replaced now. */
+  /**
+   * The voters that have exited, lost their data, or have been silent or stalled for too long. They should be replaced
+   * now.
+   */
   readonly failed: readonly ObservedMember[];
   /** The learners and spares that may become voters. */
   readonly candidates: readonly Candidate[];
-  /** The candidates that can become voters at once. */
+  /** The learners among the candidates that have caught up, and so can become voters at once. */
   readonly standbys: readonly ObservedMember[];
 }
 
 type Candidate = ObservedMember | ObservedSpare;
 
-/** A platform's signals arrive a few milliseconds apart. The leader waits this long, so that one change is enough. */
+/**
+ * How long the leader waits after a voter begins to close, before it changes the voters. A platform's SIGTERMs reach
+ * the replicas a few milliseconds apart, and one change should cover all of them.
+ */
 const GATHER_MS = 50;
-/** The same before a single voter is left. If that one gets its signal too, all voters keep their data. */
+/**
+ * How long the leader waits before it shrinks the cluster to one voter. If that voter gets SIGTERM meanwhile, the whole
+ * cluster is stopping, so no voter is removed.
+ */
 export const GATHER_LAST_MS = 500;
-/** A learner that has been silent for this long no longer keeps another spare from its copy. */
+/**
+ * The leader copies the data to one learner at a time. If that learner has been silent for this long, the next copy may
+ * begin.
+ */
 const LEARNER_GRACE_MS = 1_500;
-/** A learner is removed after this long without progress. Its successor needs a snapshot, so there is no hurry. */
+/**
+ * The leader removes a learner that has made no progress for this long. The time is long, because a replacement needs a
+ * whole snapshot.
+ */
 export const LEARNER_TIMEOUT_MS = 30_000;
-/** The same while it is creating its data. That takes about 60 fsyncs, and a removal would repeat them. */
+/**
+ * The leader removes a learner that is still creating its data directory after this long. The creation takes about 60
+ * fsyncs, and a replacement would repeat them.
+ */
 const CREATION_TIMEOUT_MS = 300_000;
-/** A new replica waits for the swap of a lost voter only if that is due within this time. */
+/**
+ * While a voter is unreachable, new replicas are not ready until it is swapped. That rule applies only if the swap is
+ * due within this time.
+ */
 const SWAP_WAIT_MS_MAX = 60_000;
-/** More than one, because the first may go on limping. */
+/**
+ * How many more standbys the leader keeps among replicas that have limped, to spread the votes over the zones. It is
+ * more than one, because the first may go on limping.
+ */
 const ZONE_STANDBYS_MAX = 2;
 
 const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
-/** Such a replica is the last choice for a copy or a vote. One that has only limped may still vote for its zone. */
+/**
+ * Whether the replica keeps crashing, or has limped. It is then the last choice for a copy of the data, or for a vote.
+ * A replica that has only limped may still get a vote that its zone needs.
+ */
 const isUnreliable = (replica: ObservedReplica): boolean => isCrashLooping(replica) || replica.hasLimped === true;
-/** Such a learner may stay while it creates its data. But its disk may hang, so nothing waits for it. */
+/**
+ * Whether a learner has been opening its data, or has made no progress, for 30 s. It may remain a learner while it
+ * creates its data. But its disk may hang, so no decision waits for it.
+ */
 const isOverdue = ({ openingMs, stalledMs }: ObservedMember): boolean =>
   Math.max(openingMs, stalledMs) >= LEARNER_TIMEOUT_MS;
 export const namesOf = (replicas: readonly ObservedReplica[]): string => replicas.map(({ name }) => name).join(", ");
@@ -167,20 +222,23 @@ function isStalled({ swapAfterMs }: Policy, { stalledMs }: ObservedMember): bool
   return stalledMs >= swapAfterMs;
 }
 
-/** Whether the cluster can count on this member. */
+/** Whether the cluster can count on this member: it is connected, is not shutting down, and has not stalled. */
 export function isStaying(policy: Policy, member: ObservedMember): boolean {
   return member.isConnected && member.shutdown === "no" && !isStalled(policy, member);
 }
 
-/** See `Plan.stalled`. */
+/**
+ * Whether the member belongs in `Plan.stalled`: a connected voter that limps or has stalled, or a learner that has been
+ * opening its data for 30 s.
+ */
 export function isTooSlow(policy: Policy, member: ObservedMember): boolean {
   if (member.isLearner) return member.openingMs >= LEARNER_TIMEOUT_MS;
   return member.isConnected && (isStalled(policy, member) || member.limp !== undefined);
 }
 
 /**
- * Whether the closing voters have waited for a successor in vain, and are about to take the quorum with them. After a
- * seal, the replicas that stay can found the next generation.
+ * Whether the closing voters have found no successor in time, and are about to take the quorum with them. With a backup
+ * target, the leader then seals the cluster, so that the replicas that stay can found the next generation.
  */
 export function hasHandoverFailed(policy: Policy, { members }: Observation): boolean {
   const voters = members.filter(({ isLearner }) => !isLearner);
@@ -190,7 +248,11 @@ export function hasHandoverFailed(policy: Policy, { members }: Observation): boo
   return voters.some(({ isLate }) => isLate) && left.length < majority(voters.length) && !members.some(mayTakeOver);
 }
 
-/** A member that is cut off may stay. A seal is still safe, because that member can found the next generation. */
+/**
+ * Whether all replicas that the leader reaches are shutting down. With a backup target, the leader then seals the
+ * cluster. A member behind a network partition may keep running. The seal is still safe, because that member can found
+ * the next generation.
+ */
 export function areAllClosing({ isAnyStaying, members }: Observation): boolean {
   return !isAnyStaying && !members.some(({ isConnected, shutdown }) => isConnected && shutdown === "no");
 }
@@ -212,7 +274,9 @@ export function decide(policy: Policy, observation: Observation): Decision {
   return isGathering ? { kind: "wait", reason: change.reason } : change;
 }
 
-/** Whether time alone may soon change the decision. */
+/**
+ * Whether the result of `decide` may soon change only because time passes. If not, the leader needs no frequent tick.
+ */
 export function dependsOnTime({ stabilizationMs }: Policy, { members }: Observation): boolean {
   return members.some(
     ({ isCaughtUp, isUnresponsive, shutdown, ageMs, hasLimped, hasRecovered }) =>
@@ -221,8 +285,8 @@ export function dependsOnTime({ stabilizationMs }: Policy, { members }: Observat
 }
 
 /**
- * Whether the closing members may stop now. All of them stay until the last step is complete, because a joint change
- * needs the quorum of the old voters too.
+ * Whether the closing members may stop after this decision. All of them keep running until the last step is complete,
+ * because a joint change needs the quorum of the old voters too.
  */
 export function releasesClosing(decision: Decision): boolean {
   return decision.kind === "idle";
@@ -258,12 +322,18 @@ function shrink(policy: Policy, groups: Groups): Change | undefined {
   return { kind: "change", promote, remove, reason: shuttingDown(closing) };
 }
 
-/** The replicas of a list come back with their disks, so their exits do no lasting harm. */
+/**
+ * Whether the voters that stay are no quorum without the closing ones. Always false with a fixed list of peers: those
+ * replicas come back with their disks, so their exits do no lasting harm.
+ */
 function takesQuorum({ listed }: Policy, { voters, staying, closing }: Groups): boolean {
   return listed === undefined && closing.length > 0 && staying.length < majority(voters.length);
 }
 
-/** Whether the closing voters would take the quorum from a replica that cannot take over yet. */
+/**
+ * Whether the closing voters must keep running, because another replica stays but cannot take over yet, and would have
+ * no quorum without them.
+ */
 function isNeededLater(policy: Policy, { members, isAnyStaying }: Observation, groups: Groups): boolean {
   // A member that has only just fallen silent may be the last one that stays.
   const mayReturn = ({ shutdown, silentMs }: ObservedMember): boolean =>
@@ -286,27 +356,32 @@ function replaceVoters(policy: Policy, observation: Observation, groups: Groups)
     reason: shortage(policy, voters),
   });
   const isShort = voters.length < policy.voters;
-  // One more voter does not raise the quorum of an even number.
+  // With an even number of voters, one more voter does not raise the quorum. So promote a standby at once.
   if (isShort && voters.length % 2 === 0 && standbys.length > 0) return grow(successors(standbys, staying, 1));
-  // Closing voters come first, because their processes wait.
+  // Swap as many voters as there are standbys. Closing voters come before failed ones, because their processes wait.
   const remove = [...closing, ...failed].slice(0, standbys.length);
   if (remove.length > 0) {
     const isGuess = remove.some((voter) => voter.shutdown === "no" && !isClaimed(observation, voter));
     const reason = whyOutgoing(policy, observation, groups, remove);
     return { kind: "change", promote: successors(standbys, staying, remove.length), remove, reason, isGuess };
   }
-  // Two voters fail twice as often as one. So grow by two, and not with a release that crashes at its start.
+  // A cluster of two voters loses its quorum twice as often as one with a single voter. So grow by two. Use only
+  // standbys that have run for a while, because a new release may crash soon after its start.
   const stable = standbys.filter(({ ageMs }) => ageMs >= policy.stabilizationMs);
   if (isShort && stable.length >= 2) return grow(successors(stable, staying, 2));
-  // Two members cannot have one address, so here the old id goes first. It is down, so the quorum loses nothing. Until
-  // its successor votes, the number of voters is even, and no other voter is removed in this way.
+  // A voter has come back without its data, and is the only possible successor of its old id. Two members cannot have
+  // one address, so remove the old id first. That member is down, so the quorum loses nothing. The number of voters is
+  // then even until the successor votes, which keeps a second voter from being removed in this way.
   const eligible = observation.spares.filter((spare) => isEligible(policy, observation.members, spare));
   const replaced = voters.find((member) => eligible.some((spare) => hasAddress(member, spare)));
   if (replaced === undefined || candidates.length > 0 || !(voters.length % 2 === 1 || isSurplus)) return undefined;
   return { kind: "change", promote: [], remove: [replaced], reason: lostData(replaced) };
 }
 
-/** Swaps a voter that works now, if it keeps crashing, if it limps, or if its zone has too many votes. */
+/**
+ * Gives the vote of a voter that has not failed to a standby: if the voter keeps crashing, if it limps, or if its zone
+ * has too many votes.
+ */
 function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change | undefined {
   const stable = standbys.filter((standby) => standby.ageMs >= policy.stabilizationMs && !isCrashLooping(standby));
   const sound = stable.filter(({ hasLimped }) => !hasLimped);
@@ -325,7 +400,10 @@ function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change
   return voter && swap(voter, healthy.filter(betterZone(voters)), `the loss of ${voter.zone} would stop the cluster`);
 }
 
-/** The standbys that should get a vote beside these voters. Within a zone, the one that has run longest is best. */
+/**
+ * Chooses up to `count` standbys to become voters beside `voters`, spread over the zones. Within a zone, the fewest
+ * crashes win, and then the earliest start.
+ */
 function successors(
   standbys: readonly ObservedMember[],
   voters: readonly ObservedMember[],
@@ -335,16 +413,16 @@ function successors(
   return spread(ranked, voters, count, isUnreliable);
 }
 
-/** Adds and removes learners, while no change of the voters is possible. */
+/** The decision if the voters cannot or need not change: adds or removes a learner, or else waits or is idle. */
 function keepLearners(policy: Policy, observation: Observation, groups: Groups): Decision {
   const { voters, closing, failed, candidates, standbys } = groups;
   const { members, spares } = observation;
   const learners = members.filter(({ isLearner }) => isLearner);
   const wanted = wantedLearners(policy, groups);
   const extra = zoneStandbys(groups, wanted);
-  // The old standbys stay until the new ones have the data.
+  // An old standby is removed only after all wanted learners have the data.
   const hasAll = wanted.every((each) => isMember(each) && each.isCaughtUp);
-  // At the limit of learners, the overdue ones make room first.
+  // Look at the overdue learners first. If the cluster has the maximum of learners, they are removed before a standby.
   for (const learner of learners.toSorted((a, b) => Number(isOverdue(b)) - Number(isOverdue(a)))) {
     const isNeeded = wanted.includes(learner) || extra.includes(learner);
     const isSurplus = !isNeeded && ((hasAll && !isOverdue(learner)) || learners.length >= LEARNERS_MAX);
@@ -355,7 +433,7 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   const outgoing = [...closing, ...failed];
   let need = voters.length < policy.voters ? shortage(policy, voters) : undefined;
   if (outgoing.length > 0) need = whyOutgoing(policy, observation, groups, outgoing);
-  // One copy at a time: the first is then complete sooner, and the leader keeps serving.
+  // Copy the data to one learner at a time. The first copy is then complete sooner, and the leader keeps serving.
   const copying = learners.find((learner) => isCopying(policy, learner) && !extra.includes(learner));
   const spare = [...wanted, ...(need === undefined ? extra : [])].find(
     (each): each is ObservedSpare => !isMember(each),
@@ -370,12 +448,13 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   const mayTakeOver = (each: Candidate): boolean => !isMember(each) || each.silentMs < policy.swapAfterMs;
   const hasHope = candidates.some(mayTakeOver) || isNeededLater(policy, observation, groups);
   if (closing.length > 0 && hasHope) return { kind: "wait", reason: reason! };
-  // A deploy stops an old replica for each new one that is ready. So no new one is ready before a lost voter is swapped.
+  // A deploy stops an old replica for each new one that is ready. While a voter is unreachable, that could take the
+  // quorum. So no new replica is ready before that voter is swapped.
   const awaitsSwap = voters.some((voter) => !outgoing.includes(voter) && isLost(policy, voter));
   if (awaitsSwap && candidates.some(mayTakeOver)) return { kind: "idle", reason, settled: [] };
-  // And no spare is ready before the copies are complete.
+  // A spare is ready only after all wanted learners have got their copies of the data.
   const isComplete = spare === undefined && !wanted.some((each) => isMember(each) && isCopying(policy, each));
-  // The member that had a spare's address may still seem connected.
+  // A spare at the address of a member is not ready. That member's process is gone, but may still seem connected.
   const free = spares.filter((each) => isComplete && !members.some((member) => hasAddress(member, each)));
   return { kind: "idle", reason, settled: [...standbys, ...free].map(({ id }) => id) };
 }
@@ -384,7 +463,10 @@ function isLost({ swapAfterMs }: Policy, { isConnected, isUnresponsive, stalledM
   return (!isConnected || isUnresponsive === true) && swapAfterMs - stalledMs <= SWAP_WAIT_MS_MAX;
 }
 
-/** The candidates that should have the data: one for each missing voter, and then the standbys. */
+/**
+ * The learners and spares that should have the data, the most urgent first: one for each voter that is missing or needs
+ * a successor, and then the standbys.
+ */
 function wantedLearners(policy: Policy, { voters, closing, failed, candidates }: Groups): readonly Candidate[] {
   const kept = voters.filter(
     (voter) =>
@@ -393,7 +475,8 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
   const missing = Math.max(policy.voters, voters.length) - kept.length;
   const isLastResort = (each: Candidate): boolean =>
     isUnreliable(each) || (missing > 0 && isMember(each) && !each.isCaughtUp && !isCopying(policy, each));
-  // After a restart, the replicas that have kept their data come first. A deploy keeps the newest replicas.
+  // Prefer spares that have kept the sealed data through a restart. Then prefer the newest replicas, because a deploy
+  // stops the old ones.
   const isCheap = (each: Candidate): number => Number(!isMember(each) && each.needsNoSnapshot === true);
   const ranked = candidates.toSorted(
     (a, b) => isCheap(b) - isCheap(a) || b.startedAt - a.startedAt || (a.name < b.name ? 1 : -1),
@@ -401,13 +484,14 @@ function wantedLearners(policy: Policy, { voters, closing, failed, candidates }:
   const improves = (each: Candidate): boolean => !isLastResort(each) && betterZone(voters)(each);
   const first = missing > 0 ? spread(ranked, kept, missing, isLastResort) : ranked.filter(improves).slice(0, 1);
   const others = ranked.filter((each) => !first.includes(each));
-  // The standbys are spread only among themselves, so that the newest replica is always one of them.
+  // Spread the standbys over the zones without counting the voters, so that the newest replica is always a standby.
   return [...first, ...spread(others, [], policy.standbys, isLastResort)];
 }
 
 /**
- * More standbys, if only replicas that have limped can take a vote from a crowded zone. Only a learner can show that it
- * has recovered. They may still be slow, so nothing waits for them.
+ * Further standbys, for the case that one zone has a quorum, and all replicas that could take one of its votes have
+ * limped. Only a learner writes the log, and so can show that it has recovered. These standbys may still be slow, so no
+ * decision waits for them.
  */
 function zoneStandbys({ voters, candidates }: Groups, wanted: readonly Candidate[]): readonly Candidate[] {
   const helpful = candidates.filter(betterZone(voters)).filter((each) => !isCrashLooping(each));
@@ -415,13 +499,19 @@ function zoneStandbys({ voters, candidates }: Groups, wanted: readonly Candidate
   return helpful.slice(0, ZONE_STANDBYS_MAX).filter((each) => !wanted.includes(each));
 }
 
-/** A learner that keeps lagging does not count, or no other replica would ever get a copy. */
+/**
+ * Whether a learner is getting its copy of the data, so that the next copy must wait. A learner that is silent or keeps
+ * lagging does not count, or no other replica would ever get a copy.
+ */
 function isCopying(policy: Policy, learner: ObservedMember): boolean {
   if (learner.isCaughtUp || isOverdue(learner)) return false;
   return learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
 }
 
-/** A replica never replaces a member that is alive, or two processes with one name would replace each other for ever. */
+/**
+ * Whether a candidate may vote: its name is allowed, and no live member keeps its name or address. If a replica could
+ * replace a live member, two processes with one name would replace each other for ever.
+ */
 function isEligible(policy: Policy, members: readonly ObservedMember[], candidate: Candidate): boolean {
   const collides = (member: ObservedMember): boolean =>
     keepsName(member, candidate) || (member.isAlive && !isMember(candidate) && hasAddress(member, candidate));
@@ -439,16 +529,20 @@ function whyNoCandidate({ members, spares }: Observation): string {
   return namesake === undefined ? "there is no spare" : `a spare has the same name as ${namesake.name}`;
 }
 
-/** Whether a replica that had no data has the name or the address of this member, which is not alive. */
+/**
+ * Whether this member is not alive, and a replica that started without data has its name or its address. The member has
+ * then lost its disk, so the leader need not wait for it.
+ */
 function isClaimed({ members, spares, recentlyReplaced }: Observation, member: ObservedMember): boolean {
   if (member.isAlive) return false;
-  // The claim must outlast the step that makes the spare a learner, or that learner would be removed again.
+  // Learners count as well as spares. Otherwise the member would stop counting as replaced when the spare becomes a
+  // learner, and that learner would be removed again.
   const claimants = [...spares, ...members.filter(({ isLearner, isAlive }) => isLearner && isAlive)];
   const hasName = claimants.some(({ name }) => name === member.name) && !recentlyReplaced.includes(member.name);
   return hasName || spares.some((spare) => hasAddress(member, spare));
 }
 
-/** Undefined while the voter works, or may be about to come back. */
+/** Why this voter should be replaced now. Undefined while the voter works, or may be about to come back. */
 function whyFailed(policy: Policy, observation: Observation, voter: ObservedMember): string | undefined {
   const { name } = voter;
   if (isClaimed(observation, voter)) return lostData(voter);
@@ -457,7 +551,7 @@ function whyFailed(policy: Policy, observation: Observation, voter: ObservedMemb
   return voter.isAlive && isStalled(policy, voter) ? noProgress(voter, policy.swapAfterMs) : undefined;
 }
 
-/** Why this learner will never be a voter. */
+/** Why this learner will never be a voter, and should be removed. Undefined if it may still become one. */
 function whyUseless(policy: Policy, observation: Observation, learner: ObservedMember): string | undefined {
   const { name } = learner;
   const voters = observation.members.filter(({ isLearner }) => !isLearner);

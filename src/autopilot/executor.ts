@@ -33,35 +33,51 @@ import { Observer, type Shortage, type Sight } from "./observer.ts";
 import type { Plan, Report } from "./report.ts";
 import { crowded, zoneTolerance } from "./zones.ts";
 
-/** Timeouts are checked this often. */
+/** How often a replica checks its timeouts, unless it is idle. */
 export const TICK_MS = 250;
 const STEP_TIMEOUT_MS = 5_000;
 const RETRY_MS = 100;
-/** How long the leader waits for all members to persist its probe. */
+/**
+ * How long the leader waits for all members to persist its write probe: an entry that changes nothing, and only shows
+ * whose disk works.
+ */
 const PROBE_WAIT_MS = 300;
-/** A follower that exits without the seal needs a snapshot at its next start. So the leader waits this long for it. */
+/**
+ * How long the leader of a sealed cluster waits for the followers to apply the seal. A follower that exits without the
+ * seal needs a snapshot at its next start.
+ */
 const SEAL_FOLLOWERS_MS = 2_000;
-/** For how long a probe shows that a member works. */
+/**
+ * For how long a write probe counts as proof that the members' disks work. After that, a change of the voters needs a
+ * new probe.
+ */
 const PROBE_VALID_MS = 1_000;
-/** How often the leader looks again while a replica waits for it. */
+/** How often the leader decides again while a replica waits for it, or a learner gets its copy. */
 const POLL_MS = 10;
-/** A name is replaced at once only once within this time. */
+/**
+ * A new replica replaces a dead voter with the same name without a timeout, but only once within this time. Otherwise
+ * two processes with one name would replace each other at every crash.
+ */
 const REPLACEMENT_INTERVAL_MS = 60_000;
 /**
- * If a voter was swapped after `swapAfterMs`, and its process turns out to run, that time doubles, at most this often. So
- * a slow network causes only a few swaps. The time is normal again after `BACKOFF_RESET_MS` without such a swap.
+ * How often `swapAfterMs` may double. It doubles when a voter was swapped after that timeout, and its process turns out
+ * to run. So a slow network causes only a few swaps. The timeout is normal again after `BACKOFF_RESET_MS` without such
+ * a swap.
  */
 const BACKOFF_MAX = 3;
 const BACKOFF_RESET_MS = 600_000;
-/** A deploy or a drain may leave a quorum in one zone for a while. The leader warns after this time. */
+/**
+ * The leader logs a warning if one zone has had a quorum of the voters for this long. A deploy or a drain may cause
+ * that for a shorter time.
+ */
 const ZONE_WARNING_MS = 300_000;
-/** The status has this many of the last steps. */
+/** How many of the last membership changes the autopilot's status lists. */
 const STEPS_MAX = 16;
 /** The status names at most this many spares. */
 const SPARES_MAX = 64;
 
 const processOf = ({ name, startedAt }: Pick<Report, "name" | "startedAt">): string => `${name} ${startedAt}`;
-/** A copy has the history too. */
+/** The size of a copy of the data, which has the history as well as the live data. */
 const totalOf = ({ liveBytes, historyBytes }: Quota): number => liveBytes + historyBytes;
 
 export interface ExecutorOptions {
@@ -70,11 +86,14 @@ export interface ExecutorOptions {
   readonly clock: Clock;
   readonly log: Logger;
   readonly electionTimeoutMs: number;
-  /** With them, the last replicas seal the data before they stop. */
+  /** Undefined without the option `backup`. With backups, the last replicas seal the data before they stop. */
   readonly backups: Backups | undefined;
-  /** For how long their clients may go on after all have begun to close. It also limits the preparation of a handover. */
+  /**
+   * How long the seal waits for requests in flight, after all replicas have begun to close. It also limits the
+   * preparation of a leadership transfer.
+   */
   readonly drainMs: number;
-  /** Call `run` again. */
+  /** Asks the replica to call `run` again soon. */
   readonly wake: () => void;
 }
 
@@ -84,22 +103,25 @@ export class Executor {
   readonly #options: ExecutorOptions;
   readonly #observer: Observer;
   readonly #replacedAt = new Map<string, number>();
-  /** The term in which this member last led, when it began to, and the members that it has seen since. */
+  /**
+   * The last term in which this member led: when it began to lead, whether it has tried to transfer the leadership, and
+   * the member ids at the last run.
+   */
   #leading: { readonly term: Term; readonly since: number; hasTransferred: boolean; ids: MemberId[] } | undefined;
-  /** The last term in which this member has prepared a handover before its own removal. */
+  /** The last term in which this leader has prepared the leadership transfer that its own removal causes. */
   #preparedIn: Term | undefined;
-  /** What is in flight. */
+  /** The decision whose work is in flight. The executor starts no other work meanwhile. */
   #pending: Decision | undefined;
   #timer: Timer | undefined;
-  /** The last steps, oldest first. */
+  /** The last membership changes, oldest first, for the status. */
   #steps: readonly AutopilotStep[] = [];
   #backoff = { level: 0, since: 0 };
   #suspects: readonly string[] = [];
-  /** The last entry that was committed only to see who persists it. */
+  /** The last write probe: an entry that the leader has committed only to see which members persist it. */
   #probe = { index: 0, at: -Infinity };
-  /** Since when the leader wants to seal. */
+  /** Since when the leader has wanted to seal the cluster. Undefined while it does not. */
   #allClosingSince: number | undefined;
-  /** When this member first led the sealed cluster. */
+  /** When this member first ran as the leader of the sealed cluster. */
   #sealedAt: number | undefined;
   /** The commit index at the last run as the leader. */
   #lastCommit = 0;
@@ -112,8 +134,9 @@ export class Executor {
   }
 
   /**
-   * Call this after every change. `reports` are those of the cluster's replicas, including this one. With `transfers`,
-   * this member gives up its leadership first. Returns undefined unless this member leads.
+   * Observes the cluster, and starts the next action if this member leads. Call this after every change. `reports` are
+   * those of the cluster's replicas, including this one. With `transfers`, this member first tries to transfer its
+   * leadership. Returns the plan for the other replicas, or undefined unless this member leads.
    */
   run(given: Policy, reports: readonly Report[], transfers: boolean): Omit<Plan, "isForming"> | undefined {
     const { raftHost, clock, backups } = this.#options;
@@ -124,7 +147,8 @@ export class Executor {
     this.isIdle = false;
     this.#observer.record(sight);
     const { role, term } = raftHost.soft;
-    // Before its first entry, a new leader may not have applied the last membership change.
+    // A new leader decides only after it has applied an entry of its own term. Before that, it may not have applied the
+    // last membership change.
     if (role !== "leader" || raftHost.machine.applied.term !== term || !raftHost.isRunning) return undefined;
     if (this.#leading?.term !== term) this.#leading = { term, since: now, hasTransferred: false, ids: [] };
     if (now - this.#backoff.since >= BACKOFF_RESET_MS) this.#backoff = { level: 0, since: now };
@@ -212,8 +236,9 @@ export class Executor {
   }
 
   /**
-   * The autopilot cannot move a replica, so only the operator can help. A single voter or a single zone is a choice.
-   * The leader may be idle meanwhile, because its slow tick is exact enough for a warning.
+   * Logs one warning in each term if one zone has had a quorum of the voters for five minutes. The autopilot cannot
+   * move a replica, so only the operator can help. A single voter or a single zone is the operator's choice, and gets
+   * no warning. The leader may be idle meanwhile, because its slow tick is exact enough for a warning.
    */
   #warnOfCrowdedZone(members: Observation["members"], reports: readonly Report[], term: Term): void {
     const { clock, log } = this.#options;
@@ -233,7 +258,10 @@ export class Executor {
     log.warn({ check: "NoZoneFailureTolerance", reason }, NO_ZONE_TOLERANCE);
   }
 
-  /** Each member keeps what must outlive a leader change. */
+  /**
+   * Copies from the leader's plan what this member needs if it becomes the next leader: the slow members, the last
+   * steps, and the backoff of swaps.
+   */
   follow({ status, backoff, suspects, stalled }: Plan): void {
     const { raftHost, clock } = this.#options;
     const members = raftHost.machine.members().filter(({ id }) => stalled.includes(id));
@@ -245,8 +273,9 @@ export class Executor {
   }
 
   /**
-   * An open request may outlast the grace period of its process. So the seal waits only a while for the clients, and longer
-   * for a replica that is in use.
+   * Starts the seal when all replicas have finished their requests. An open request may outlast the grace period of its
+   * process, so the seal waits only `drainMs` for requests. It waits longer for a replica that is in use, for example
+   * by a function under a lock, but not if a voter is out of time.
    */
   #seal(reports: readonly Report[], term: Term, isOutOfTime: boolean): Decision {
     const { raftHost, clock, backups, drainMs } = this.#options;
@@ -276,13 +305,15 @@ export class Executor {
   }
 
   /**
-   * Without writes, a member whose disk hangs looks caught up for ever. A change that needs it would never end. So before
-   * the voters change, the leader commits an entry, and counts only on the members that persist it.
+   * Calls `decide`, but confirms each change of the voters with a write probe. Without writes, a member whose disk
+   * hangs looks caught up for ever, and a change that needs this member would never end. So the leader first commits an
+   * entry, and then counts only on the members that have persisted it.
    */
   #decide(policy: Policy, observation: Observation): Decision {
     const { raftHost, clock, drainMs } = this.#options;
     const decision = decide(policy, observation);
-    // Listed voters exit at once, even with the quorum. If the signal for the others is on its way, the seal needs them.
+    // With a fixed list, a released voter exits at once, even if it takes the quorum. The other replicas may be about
+    // to get SIGTERM too, and their seal needs that quorum. So wait briefly before the release.
     const isEarly = ({ shutdown, shutdownMs }: ObservedMember): boolean =>
       shutdown !== "no" && shutdownMs < GATHER_LAST_MS;
     if (decision.kind === "idle" && policy.listed && this.#options.backups && observation.members.some(isEarly)) {
@@ -294,7 +325,8 @@ export class Executor {
     )
       return decision;
     const wait = { kind: "wait", reason: decision.reason } as const;
-    // A leader that removes itself hands over too. It prepares that before the probe, which must be recent.
+    // A leader that removes itself also loses the leadership. Prepare that transfer first, because the write probe must
+    // be recent when the change begins.
     if (decision.remove.some(({ isLeader }) => isLeader) && this.#preparedIn !== raftHost.soft.term) {
       this.#preparedIn = raftHost.soft.term;
       this.#track(wait, raftHost.prepareHandover(drainMs));
@@ -312,7 +344,7 @@ export class Executor {
     return decide(policy, { ...observation, members: confirmed });
   }
 
-  /** Publishes this member's record again, which changes nothing. */
+  /** Commits a write probe. The entry publishes this member's record again, so it changes nothing. */
   async #commitProbe(): Promise<void> {
     const { raftHost, clock } = this.#options;
     const { id, name, clientUrls } = raftHost.machine.members().find((member) => member.id === raftHost.id)!;
@@ -326,7 +358,8 @@ export class Executor {
     const leading = this.#leading!;
     const { commit, progress } = raftHost.status();
     const matchOf = (id: MemberId): number => progress.find((peer) => peer.id === id)?.match ?? 0;
-    // A learner's snapshot is the flushed state, which must have the learner. A failed flush stops the member.
+    // Flush the state when there is a new learner. Its snapshot is made from the flushed state, which must list the
+    // learner. A failed flush stops the member, so the error can be ignored here.
     if (sight.members.some(({ id, isLearner }) => isLearner && matchOf(id) === 0 && !leading.ids.includes(id))) {
       raftHost.flush().catch(() => {});
     }
@@ -356,7 +389,7 @@ export class Executor {
     };
   }
 
-  /** The spares that have room for the live data. */
+  /** The spares among `shortages` that would have room for the data after a compaction. */
   #keptOutByHistory(shortages: readonly Shortage[], reports: readonly Report[]): readonly Shortage[] {
     const liveSizeOn = this.#sizeOn(({ liveBytes }) => liveBytes);
     return shortages.filter(({ id }) => {
@@ -366,8 +399,8 @@ export class Executor {
   }
 
   /**
-   * A member asks for a compaction when history takes its room, but a spare cannot. So the leader does it for a spare
-   * that only the history keeps out. Returns whether there is such a spare.
+   * Compacts the history for the first of these spares, which has room only for the live data. A member asks for such a
+   * compaction itself, but a spare cannot. Returns false if there is no such spare, or if early compaction is off.
    */
   #compactForSpares([shortage]: readonly Shortage[]): boolean {
     const { compactor } = this.#options;
@@ -426,7 +459,7 @@ function describe(step: Step, members: Observation["members"]): Omit<AutopilotSt
   return { action: "shrink", name: namesOf(left), replaces: namesOf(remove), reason };
 }
 
-/** The log entry for a step that was decided for these members. */
+/** The command and Raft's configuration change for a step. `members` are the members for which the step was decided. */
 export function commandOf(
   step: Step,
   members: Observation["members"],

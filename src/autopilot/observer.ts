@@ -1,6 +1,6 @@
 /**
- * What a member knows about the other replicas over time: who is silent, lags or keeps crashing. It is pure. A follower
- * keeps it too, because it may become the leader.
+ * Tracks the other replicas over time: which of them are silent, lag, or keep crashing. It is pure. A follower tracks
+ * them too, because it may become the leader.
  */
 import type { MemberId } from "../base/ids.ts";
 import type { Quotas } from "../platform/limits.ts";
@@ -10,35 +10,35 @@ import { isTooSmall, type SizeOn } from "./capacity.ts";
 import { LEARNER_TIMEOUT_MS, type Observation, type ObservedMember, type Shutdown } from "./decide.ts";
 import type { Report } from "./report.ts";
 
-/** The log of a member, as its leader sees it. */
+/** How far a member has replicated the log, as the leader sees it. */
 export interface Progress extends Pick<ObservedMember, "limp" | "isUnresponsive"> {
   readonly match: number;
-  /** Grows while a snapshot for the member makes progress. 0 otherwise. */
+  /** How many chunks of its current snapshot the member has got. 0 while it gets no snapshot. */
   readonly snapshotChunks: number;
 }
 
-/** What the member sees now. */
+/** The input of the observer: what a member, leader or not, sees of the cluster at one moment. */
 export interface Sight {
   readonly now: number;
   readonly self: MemberId;
   readonly members: readonly Member[];
-  /** Those of the cluster's replicas, including this one. */
+  /** The reports of the cluster's replicas, including this one. */
   readonly reports: readonly Report[];
   isConnectedTo(id: MemberId): boolean;
 }
 
-/** What only a leader sees. */
+/** The input of the observer on the leader, which also knows each member's progress. */
 export interface LeaderSight extends Sight {
   /** When it began to lead. */
   readonly since: number;
   readonly commit: number;
   readonly removed: ReadonlySet<MemberId>;
-  /** Includes the history. */
+  /** The size of the cluster's data on a given replica, including the history. */
   readonly sizeOn: SizeOn;
   progressOf(id: MemberId): Progress;
 }
 
-/** A spare without room for the data. The decisions do not see it, so it gets no copy, and is not ready. */
+/** A spare without room for the data. `decide` does not see such a spare, so it gets no copy, and is not ready. */
 export interface Shortage {
   readonly id: MemberId;
   readonly name: string;
@@ -46,13 +46,16 @@ export interface Shortage {
   readonly lacksMemory: boolean;
 }
 
-/** The last process that had a name and an address. */
+/** What the observer remembers of the newest process with one name and address. */
 interface Process {
   report: Report;
   readonly since: number;
   seenAt: number;
   shutdownAt: number;
-  /** When its predecessors were found to have crashed. */
+  /**
+   * When the observer noticed that earlier processes with this name and address had crashed. At most the last two
+   * times.
+   */
   readonly crashedAt: readonly number[];
   lastLimp?: LastLimp;
 }
@@ -60,40 +63,55 @@ interface Process {
 interface LastLimp {
   /** When the process was last seen to limp, or to stall as a voter. */
   readonly at: number;
-  /** Its member id then. A swapped voter comes back under a new id, so each id counts once. */
+  /**
+   * The member id with which the process limped. A swapped voter comes back under a new id, and the recovery time
+   * doubles once for each id.
+   */
   readonly id: MemberId;
-  /** For how long it must be healthy until it has recovered. */
+  /** For how long the process must be healthy before it counts as recovered. */
   readonly recoveryMs: number;
 }
 
 interface KnownMember {
   process: Process | undefined;
   aliveAt: number;
-  /** Set while its process reports, but has no connection. */
+  /** Since when the member's process has sent reports without a Raft connection. Undefined otherwise. */
   openingSince: number | undefined;
   hasConnected: boolean;
   round: CatchUpRound | undefined;
 }
 
-/** A member has caught up if it has reached the leader's commit index within an election timeout (thesis 4.2.1). */
+/**
+ * One round of measuring whether a member has caught up. It has if it reaches `goal`, the leader's commit index at the
+ * start of the round, within an election timeout (thesis 4.2.1).
+ */
 interface CatchUpRound {
   goal: number;
   startedAt: number;
   progress: Progress;
   progressAt: number;
   laggingSince: number;
-  /** When it was last seen not to be caught up. */
+  /** When the member was last seen not to be caught up. */
   behindAt: number;
   isCaughtUp: boolean;
 }
 
-/** A crash counts for this long. Kubernetes waits up to five minutes before it restarts a container. */
+/** For how long the observer remembers a crash. Kubernetes waits up to five minutes before it restarts a container. */
 const CRASH_MEMORY_MS = 600_000;
-/** A spare writes no log, so nothing shows whether it still limps. It gets another chance after this time. */
+/**
+ * For how long the observer remembers that a process has limped. A spare writes no log, so nothing shows whether it
+ * still limps. After this time, it gets another chance.
+ */
 const LIMP_MEMORY_MS = 600_000;
-/** Twice the time in which a limp is detected. It doubles for each new limp, so that a vote does not move back and forth. */
+/**
+ * How long a process that has limped must be healthy before it counts as recovered: twice the time that it takes to
+ * detect a limp. The time doubles for each new limp, so that a vote does not move back and forth.
+ */
 const RECOVERY_MS = 30_000;
-/** After this time without a limp, that backoff ends. It must outlast the longest wait for a vote. */
+/**
+ * After this long without a limp, the recovery time of a process is `RECOVERY_MS` again. This must be longer than the
+ * longest recovery time.
+ */
 const RECOVERY_RESET_MS = 2 * LIMP_MEMORY_MS;
 
 const keyOf = ({ name, peerUrl }: Report): string => `${name} ${peerUrl}`;
@@ -107,7 +125,7 @@ export class Observer {
     this.#electionTimeoutMs = electionTimeoutMs;
   }
 
-  /** Call this after every change. */
+  /** Updates what the observer knows of each process and member. Call this after every change. */
   record({ now, self, members, reports, isConnectedTo }: Sight): void {
     for (const report of reports) this.#recordProcess(report, reports, now);
     for (const [key, { seenAt }] of this.#processes) if (now - seenAt >= CRASH_MEMORY_MS) this.#processes.delete(key);
@@ -122,12 +140,13 @@ export class Observer {
         round: undefined,
       };
       this.#members.set(id, known);
-      // A replica that is still opening its data does not know its id yet.
+      // Match the report by name if it has no id: a replica that is still opening its data does not know its id yet.
       const report =
         reports.find((each) => each.id === id) ?? reports.find((each) => each.id === undefined && each.name === name);
-      // Copy, because the process may go on under another id.
+      // The member keeps its own copy of the process's record, because the process may go on under another member id.
       if (report !== undefined) known.process = { ...this.#processes.get(keyOf(report))!, report };
-      // A member can catch up only once it has created or opened its data. So the time before does not count as lag.
+      // A member can catch up only after it has created or opened its data. So its lag is measured anew when it
+      // connects.
       if (report !== undefined && report.id === undefined && !isConnectedTo(id)) known.hasConnected = false;
       if (!known.hasConnected && isConnectedTo(id)) Object.assign(known, { hasConnected: true, round: undefined });
       if (report !== undefined || isConnectedTo(id) || id === self) known.aliveAt = now;
@@ -136,7 +155,10 @@ export class Observer {
     }
   }
 
-  /** The leader has slept. All members were alive and had the whole log until this time, or a change would have woken it. */
+  /**
+   * Tells the observer that the leader was idle, and has not called `record`, until `time`. All members were alive and
+   * had the whole log until then, because any change would have woken the leader.
+   */
   recordIdleUntil(time: number): void {
     for (const known of this.#members.values()) {
       if (time <= known.aliveAt) continue;
@@ -146,7 +168,10 @@ export class Observer {
     }
   }
 
-  /** Records `Plan.stalled`, which the next leader must know too. */
+  /**
+   * Records the members that the leader's plan names as too slow (`Plan.stalled`), so that this member knows them if it
+   * becomes the leader.
+   */
   recordStalled(stalled: readonly Member[], now: number): void {
     for (const { id, isLearner } of stalled) {
       const known = this.#members.get(id);
@@ -177,13 +202,15 @@ export class Observer {
       Object.assign(last, { report, seenAt: now });
       return;
     }
-    // The link to a dead process may outlast the start of its successor.
+    // Ignore the report of a dead process, whose link may stay open after its successor has started.
     if (reports.some((other) => other.startedAt > report.startedAt && keyOf(other) === keyOf(report))) return;
     const crashedAt = [...(last?.crashedAt.slice(-1) ?? []), ...(last?.report.shutdown === "no" ? [now] : [])];
     this.#processes.set(keyOf(report), { report, since: now, seenAt: now, shutdownAt: now, crashedAt });
   }
 
-  /** Call this after `record`, with the same sight. */
+  /**
+   * Returns the members and spares as `decide` needs them. Call this on the leader, after `record` with the same sight.
+   */
   observe(sight: LeaderSight): Omit<Observation, "recentlyReplaced"> & { readonly shortages: readonly Shortage[] } {
     const { now, self, since, reports, removed } = sight;
     const members = sight.members.map((member): ObservedMember => {
@@ -267,7 +294,8 @@ export class Observer {
     } else if (!isQuick) round.isCaughtUp = false;
     round.isCaughtUp &&= isConnected;
     if (!round.isCaughtUp) round.behindAt = now;
-    // A snapshot that starts again counts from 0. The end of a failed one is no progress.
+    // A snapshot makes progress if its count of chunks has changed, because a restarted snapshot counts from 0 again. A
+    // count of 0 is the end of a failed snapshot, and no progress.
     const isCopying = snapshotChunks > 0 && snapshotChunks !== round.progress.snapshotChunks;
     if (round.isCaughtUp || isCopying) round.laggingSince = now;
     if (round.laggingSince === now || match > round.progress.match) Object.assign(round, { progress, progressAt: now });

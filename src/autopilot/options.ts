@@ -66,7 +66,8 @@ export function addressesIn(source: string): readonly string[] | undefined {
 function isDiscoveryText(source: string): boolean {
   const list = addressesIn(source);
   if (list === undefined) return true;
-  // A single host name probably lacks its "dns:". As an address, it would lead to only one of its replicas.
+  // Reject a single host name, which probably lacks its "dns:". As an address, it would lead to only one of the
+  // replicas behind that name.
   return list.length > 0 && /[,:]|^[\d.]+$/.test(source) && !list.some((address) => /^(dns|srv):/.test(address));
 }
 
@@ -99,14 +100,17 @@ export const AUTOPILOT_DEFAULTS = {
 } as const;
 
 /**
- * How long after the first `handover()` or `close()` a replica's wait for functions under locks ends. The default leaves
- * time for the seal within Docker's grace period of ten seconds.
+ * How long a replica waits for functions that run under locks, counted from the first `handover()` or `close()`. The
+ * default leaves time for the seal within Docker's grace period of ten seconds.
  */
 export function jobWaitMsOf({ closeTimeoutMs = AUTOPILOT_DEFAULTS.closeTimeoutMs }: AutopilotOptions): number {
   return closeTimeoutMs / 4;
 }
 
-/** The options below the shell, which has turned DNS names into a function. */
+/**
+ * The autopilot's options as the replica gets them: a string in `discovery` has already become a list, or a function
+ * that asks DNS.
+ */
 export interface AutopilotSettings extends AutopilotOptions {
   readonly discovery?: Exclude<AutopilotOptions["discovery"], string>;
 }

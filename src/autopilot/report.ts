@@ -1,4 +1,7 @@
-/** What replicas tell each other. Each sends its whole report after every change, and once a second. */
+/**
+ * The reports that replicas send each other, beside Raft. A replica sends its whole report after every change, and once
+ * a second.
+ */
 import type { Position } from "../backup/names.ts";
 import type { ClusterId, LogIndex, MemberId, Term } from "../base/ids.ts";
 import { autopilotStatus, cluster, memberInfo } from "../protocol/common-messages.ts";
@@ -27,11 +30,11 @@ import { parseAddress } from "../transport/address.ts";
 import type { Capacity } from "./capacity.ts";
 import type { Shutdown } from "./decide.ts";
 
-/** Two clusters are the same only if both ids are equal. */
+/** Identifies one generation of a cluster. Two identities are the same only if both `id` and `peerId` are equal. */
 export interface ClusterIdentity {
   /** The random id from the log, which clients see (docs/internals/decisions/0030). */
   readonly id: ClusterId;
-  /** The id in the handshake between members. */
+  /** The cluster id in the handshake between members. Each generation has its own. */
   readonly peerId: ClusterId;
   /** The number of the generation. Each has its own `peerId`, so `isSameCluster` need not compare this. */
   readonly generation: number;
@@ -44,46 +47,67 @@ export interface ClusterView {
   readonly term: Term;
   readonly leader?: MemberId | undefined;
   readonly members: readonly Member[];
-  /** The ids of linked replicas whose removal is complete. */
+  /** The ids of linked replicas that were removed from the cluster, and whose removal this member has persisted. */
   readonly removed: readonly MemberId[];
-  /** Set by the leader. */
+  /** The autopilot's plan. Only the leader's view has one. */
   readonly plan?: Plan | undefined;
   /** Set in a joint configuration: the voters before the swap. */
   readonly votersOutgoing?: readonly MemberId[] | undefined;
-  /** How far its log has got. Absent while the cluster serves, because it changes with each write. */
+  /** The end of the member's log. Absent while the cluster serves, because each write would then cause a new report. */
   readonly position?: Position | undefined;
-  /** Set if this member has begun the generation from a sealed state. */
+  /**
+   * The sealed state from which this member has begun the generation, if it has. A replica with the same state can join
+   * without a snapshot.
+   */
   readonly origin?: Origin | undefined;
-  /** This member, or another voter, has found that the newest backup is from the cluster's log. */
+  /**
+   * This member, or another voter, has passed the rollback check: the newest backup is from the cluster's own log, so
+   * the disks were not restored from old copies.
+   */
   readonly hasPassedRollbackCheck?: boolean | undefined;
-  /** Set if the rollback check has stopped this member. See `Generation.rolledBackTo`. */
+  /**
+   * Set if the rollback check has stopped this member, because the backups have writes that its disk has lost. See
+   * `Generation.rolledBackTo`.
+   */
   readonly rolledBackTo?: number | undefined;
 }
 
-/** What the leader's last decision means for the other replicas. */
+/**
+ * The leader's plan: what the last decision of its autopilot means for the other replicas. It travels in the leader's
+ * report.
+ */
 export interface Plan {
   /** Closing members that need not wait any longer. */
   readonly released: readonly MemberId[];
-  /** The members of which the leader knows that they want to leave. */
+  /** The members that have called `close({ leave: true })`, as far as the leader knew when it made this plan. */
   readonly leaving: readonly MemberId[];
-  /** Standbys, and spares that need no data. The leader is not about to make them voters. */
+  /** The standbys and spares that have all the data that they should have. They may report that they are ready. */
   readonly settled: readonly MemberId[];
-  /** Voters that are connected, but that limp or whose logs do not grow. Also learners that take too long to open their data. */
+  /**
+   * The members that are too slow: connected voters that limp or whose logs do not grow, and learners that take too
+   * long to open their data.
+   */
   readonly stalled: readonly MemberId[];
-  /** How often `swapAfterMs` is doubled now. */
+  /** How often the leader has doubled `swapAfterMs`, because swapped voters turned out to be alive. */
   readonly backoff: number;
-  /** The processes of the voters that were last swapped after `swapAfterMs`. */
+  /**
+   * The processes (name and start time) of the voters that were last swapped after `swapAfterMs`. If one of them
+   * reports again, `backoff` rises.
+   */
   readonly suspects: readonly string[];
-  /** A new cluster from a list does not have all its voters yet, and serves no clients. */
+  /** A new generation does not have all its voters yet, and serves no clients until it has them. */
   readonly isForming: boolean;
   /** All replicas are closing, or the voters have found no successor in time. So the leader seals the data. */
   readonly isSealing: boolean;
   readonly status: AutopilotStatus;
   /** Spares whose volume is too small for the data. Absent if there is none. */
   readonly lackVolume?: readonly MemberId[] | undefined;
-  /** The same for the memory limit. */
+  /** Spares whose memory limit is too small for the data. Absent if there is none. */
   readonly lackMemory?: readonly MemberId[] | undefined;
-  /** Those of both lists that only the tombstones of the last write keep out. */
+  /**
+   * The spares in `lackVolume` or `lackMemory` that would have room without the tombstones of the last write. A
+   * compaction can remove those only after the next write.
+   */
   readonly awaitWrite?: readonly MemberId[] | undefined;
 }
 
@@ -92,38 +116,58 @@ export interface Report {
   readonly instance: string;
   readonly name: string;
   readonly peerUrl: string;
-  /** Replicas with different tokens ignore each other. */
+  /** Replicas with different cluster tokens ignore each other. */
   readonly clusterToken: string;
   readonly zone?: string | undefined;
-  /** When its process started, as Unix time in milliseconds. */
+  /** When the replica's process started, as Unix time in milliseconds. */
   readonly startedAt: number;
-  /** The id of its member, or the id under which it would join. Absent while it opens or retires its data. */
+  /**
+   * The id of the replica's member, or the id under which the replica would join. Absent while it opens a directory
+   * whose member id it does not know yet.
+   */
   readonly id?: MemberId | undefined;
   readonly hasData: boolean;
   readonly shutdown: Shutdown;
-  /** The cluster that it belongs to, if it has ever found one. */
+  /** The cluster that the replica belongs to, if it has ever found one. */
   readonly cluster?: ClusterIdentity | undefined;
-  /** The names of its fixed list. Absent if the list cannot bootstrap the cluster. */
+  /** The names in the replica's option `peers`, as JSON. Absent if that list cannot bootstrap the cluster. */
   readonly list?: string | undefined;
-  /** Identifies the processes of all listed names, if this replica sees each of them empty (`confirmedBy` in bootstrap-rules.ts). */
+  /**
+   * The replica's consent to a bootstrap from the list: the instances of all listed replicas. Set only if it sees each
+   * of them without data (`confirmedBy` in bootstrap-rules.ts).
+   */
   readonly confirms?: string | undefined;
-  /** The addresses of the members to which it has a link. */
+  /**
+   * The peer addresses of the members to which the replica has a link. The receiver can dial them to find the cluster.
+   */
   readonly memberUrls: readonly string[];
   readonly view?: ClusterView | undefined;
-  /** Its clients are done, because the application has called `close()`. */
+  /** The application has called `close()`, so the replica has no more requests for which a seal should wait. */
   readonly isDrained?: boolean | undefined;
-  /** It has called `close()`, and the rest of its time is reserved for the seal and the upload. */
+  /**
+   * The replica has called `close()`, and its time to wait for a successor is over. The rest of its time is reserved
+   * for the seal and the upload.
+   */
   readonly isLate?: boolean | undefined;
-  /** It is preparing the next generation. */
+  /** The replica is founding the next generation of the cluster. */
   readonly isFounding?: boolean | undefined;
-  /** It is a spare with the sealed state from which the generation has begun. */
+  /**
+   * The replica is a spare whose disk has the sealed state from which this generation began, so it can join without a
+   * snapshot.
+   */
   readonly needsNoSnapshot?: boolean | undefined;
-  /** It seals the cluster, and then founds the next generation from an earlier state. */
+  /**
+   * The replica carries out `recover --to`: it seals the cluster, and then founds the next generation from an earlier
+   * state. No other replica should found that generation.
+   */
   readonly isGoingBack?: boolean | undefined;
-  /** It is shutting down, but the cluster is still needed: by a function under a lock, or by another process with its directory. */
+  /**
+   * The replica is shutting down, but still needs the cluster: for a function under a lock, or for another process that
+   * shares its directory.
+   */
   readonly isInUse?: boolean | undefined;
   readonly capacity?: Capacity | undefined;
-  /** Its last copy has not fit on its disk, and it wants no other one yet. */
+  /** The last copy of the data did not fit on the replica's disk, and the replica wants no other copy yet. */
   readonly isDiskFull?: boolean | undefined;
 }
 
@@ -131,8 +175,9 @@ const found = tuple<Omit<FoundCommand, "kind">>(FOUND_FIELDS);
 const FOUND = { ...found, read: (from) => ({ kind: "clusterFound", ...found.read(from) }) } as Field<FoundCommand>;
 
 /**
- * Replicas of two releases read each other's reports during each rolling deploy. A later release may append optional fields
- * to the extensible tuples. `origin` is not one: a replica writes its command into its own log, so it must know all of it.
+ * The wire format of a report. Replicas of two releases read each other's reports during each rolling deploy. A later
+ * release may append optional fields to the extensible tuples. `origin` is not extensible: a replica writes its command
+ * into its own log, so it must understand all of it.
  */
 const REPORT: Field<Report> = extensibleTuple<Report>({
   instance: text,
@@ -216,7 +261,7 @@ export function encodeReport(report: Report): Uint8Array {
   return pack(REPORT.write(report) as readonly unknown[]).slice();
 }
 
-/** Ignores what a later release has appended. Throws for malformed bytes. */
+/** Decodes a report, and ignores the fields that a later release has appended. Throws for malformed bytes. */
 export function decodeReport(bytes: Uint8Array, start: number): Report {
   const report = REPORT.read(new MsgpackReader(bytes, start));
   parseAddress(report.peerUrl);

@@ -9,8 +9,9 @@ const countIn = (replicas: readonly Placed[], { zone }: Placed): number =>
   replicas.filter((each) => each.zone === zone).length;
 
 /**
- * Chooses up to `count` of the `ranked`. Each is the first one in a zone with the fewest of `placed` and of those chosen
- * before it. A last resort is chosen only if no other is left.
+ * Chooses up to `count` replicas from `ranked`, spread over the zones. Each choice is the first replica in a zone that
+ * has the fewest replicas, counting `placed` and the earlier choices. A last resort is chosen only if no other replica
+ * is left.
  */
 export function spread<T extends Placed>(
   ranked: readonly T[],
@@ -28,12 +29,15 @@ export function spread<T extends Placed>(
   return chosen;
 }
 
-/** The voters of a zone whose loss would take the quorum. */
+/** The voters in a crowded zone: a zone whose loss would take the quorum. */
 export function crowded<T extends Placed>(voters: readonly T[]): readonly T[] {
   return voters.filter((voter) => voters.length - countIn(voters, voter) < majority(voters.length));
 }
 
-/** Whether the voters are spread more evenly if this replica gets the vote of a crowded one. */
+/**
+ * Returns a predicate: would the voters be spread more evenly if this replica got a vote from the crowded zone? It is
+ * always false if no zone is crowded.
+ */
 export function betterZone(voters: readonly Placed[]): (replica: Placed) => boolean {
   const [worst] = crowded(voters);
   return (replica) => worst !== undefined && countIn(voters, replica) + 1 < countIn(voters, worst);

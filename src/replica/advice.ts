@@ -15,10 +15,10 @@ export function adviceOf(
   const shellName = /^[\w.-]+$/.test(name) ? name : JSON.stringify(name);
   const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
   const recoverHere = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
-  // The backup URL needs neither the secret nor a way to the peer port.
+  // Prefer the command with the backup URL, because it needs neither the secret nor access to the peer port.
   const recover = recoverTargetCommand === undefined ? recoverHere : `${runOwn(recoverTargetCommand)} ${guide}`;
   const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
-  // A platform may delete the directory of a replica that stops. So the client address comes first.
+  // Prefer a snapshot through the client address, because a platform may delete the directory of a replica that stops.
   const save = (clientUrl: string | undefined): string | undefined =>
     clientUrl === undefined
       ? saveCommand && `stop this replica but keep its directory, ${runOwn(saveCommand)}`

@@ -7,21 +7,24 @@ import type { ClusterIdentity, Report } from "../autopilot/report.ts";
 import { formatId } from "../base/ids.ts";
 import { restartAdvice } from "../base/restart-advice.ts";
 
-/** What permits a bootstrap. */
+/** What allows a replica to bootstrap a new cluster. It follows from the replica's options. */
 export type Authority =
-  /** The replica has no peer port, so no other can find it. */
+  /** The replica has no peer port, so no other replica can find it. It bootstraps at once. */
   | { readonly kind: "alone" }
-  /** `names` is sorted. `list` is as in `Report`. */
+  /**
+   * All replicas in the option `peers` must agree to the bootstrap. `names` is sorted, and `list` is the same names as
+   * JSON, as in `Report.list`.
+   */
   | { readonly kind: "list"; readonly names: readonly string[]; readonly list: string }
-  /** The backup target, which `successorOf` asks first. */
+  /** The backup target decides: if it is empty, the replica that creates the first marker bootstraps. */
   | { readonly kind: "target" }
   | { readonly kind: "manual" };
 
-/** The part of a report that matters here. */
+/** Another replica, with the fields of its report that the rules for a bootstrap read. */
 export type Peer = Pick<Report, "instance" | "name" | "hasData" | "cluster" | "list" | "confirms"> & {
   readonly view?: object | undefined;
   readonly isFounding?: boolean | undefined;
-  /** This replica's own search does not lead to it. */
+  /** The peer has dialled this replica, but this replica's own discovery and peers do not lead to it. */
   readonly hasOnlyDialledIn?: boolean | undefined;
 };
 
@@ -30,14 +33,23 @@ export interface EmptyReplica {
   readonly instance: string;
   readonly name: string;
   readonly authority: Authority;
-  /** What an operator should do, in words. */
+  /** The texts that tell an operator how to bootstrap a cluster, and how to recover one. */
   readonly advice: Readonly<Record<"bootstrap" | "recover", string>>;
   readonly isInPod?: boolean | undefined;
-  /** Why the search may have missed a cluster. The replica then does not suggest the command. */
+  /**
+   * Why the search for other replicas may have missed a cluster. While this is set, the replica does not suggest a
+   * bootstrap to the operator.
+   */
   readonly obstacle?: string | undefined;
-  /** An `objectionTo` replicas that may be gone by now. The replica then does not suggest the command either. */
+  /**
+   * Says which replica was seen earlier with a cluster (`objectionTo`). That replica may be gone by now, but this one
+   * still does not suggest a bootstrap.
+   */
   readonly earlierObjection?: string | undefined;
-  /** For how many periods of ten seconds it has searched without an error. In the first, a cluster may still be starting. */
+  /**
+   * For how many whole periods of ten seconds the replica has searched for others without an error. While this is 0, a
+   * cluster may still be starting.
+   */
   readonly periodsSearched?: number | undefined;
 }
 
@@ -51,9 +63,12 @@ const wait = (reason: string): StartupStep => ({ kind: "wait", reason });
 const isEmpty = ({ hasData, cluster }: Peer): boolean => !hasData && cluster === undefined;
 
 /**
- * The processes of all listed names, if this replica is listed and sees each of them empty. If all of them confirm the
- * same processes, then all were running and empty when the last one started. So no cluster existed then, because only
- * listed names vote. It is not enough that each was empty at some time: the data can move from one to another.
+ * This replica's consent to a bootstrap from a fixed list: the instances of all listed replicas. Undefined unless this
+ * replica is listed, and sees each of them without data.
+ *
+ * If all listed replicas confirm the same instances, then all were running and empty when the last one started. So no
+ * cluster existed then, because only listed names vote. It is not enough that each was empty at some time: the data can
+ * move from one replica to another.
  */
 export function confirmedBy({ instance, name, authority }: EmptyReplica, peers: readonly Peer[]): string | undefined {
   if (authority.kind !== "list" || !authority.names.includes(name)) return undefined;
@@ -77,10 +92,16 @@ function missingOf(
   });
 }
 
-/** A cluster keeps dialling the address of a dead member, which a replica of another application may have by now. */
+/**
+ * Whether an empty replica may join this peer's cluster: the peer has the cluster's data, and this replica has found it
+ * by itself. A cluster keeps dialling the address of a dead member, and a replica of another application may have that
+ * address by now.
+ */
 const isJoinable = ({ view, hasOnlyDialledIn }: Peer): boolean => view !== undefined && hasOnlyDialledIn !== true;
 
-/** Why this replica must not bootstrap, whatever its authority says. */
+/**
+ * Names a peer that has data or belongs to a cluster, which forbids any bootstrap. Undefined if all peers are empty.
+ */
 export function objectionTo(peers: readonly Peer[]): string | undefined {
   const other = peers.find((peer) => !isEmpty(peer));
   if (other === undefined) return undefined;
@@ -108,7 +129,8 @@ export function startupStep(self: EmptyReplica, peers: readonly Peer[]): Startup
     case "target": {
       if (earlierObjection !== undefined) return waitForMember(earlierObjection);
       if (obstacle !== undefined) return wait(obstacle);
-      // The target decides. But if each replica has its own by mistake, all would win. So each waits one period more.
+      // The marker in the backup target decides who bootstraps. But if each replica has its own target by mistake, all
+      // would win. So a replica waits one search period for each peer that is ahead of it.
       const ahead = peers.filter((peer) => peer.isFounding === true || peer.instance < self.instance);
       return ahead.length <= periodsSearched
         ? { kind: "bootstrap" }

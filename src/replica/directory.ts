@@ -10,24 +10,39 @@ import { isDataName } from "../storage/data-dir.ts";
 import { DescriptorRetry } from "../storage/descriptor-retry.ts";
 import { readTextFile, writeTextFile } from "../storage/text-file.ts";
 
-/** The data of the last member that was removed. */
+/** The subdirectory with the data of the last member that was removed. */
 const REMOVED = "removed";
-/** The files move here first. While it exists, the data directory has no member. */
+/**
+ * The subdirectory into which a removed member's files move, before it is renamed to `REMOVED`. While it exists, the
+ * data directory has no member.
+ */
 const REMOVING = "removing";
-/** The same for a member that never got any data. Its files are deleted, so that they do not replace `REMOVED`. */
+/**
+ * The subdirectory into which the files of a removed member move if it never got any data. It is then deleted, so that
+ * it does not replace `REMOVED`.
+ */
 const DISCARDING = "discarding";
-/** The first member of a generation is prepared here. A crash discards it. */
+/** The subdirectory in which a founder prepares the first member of a generation. A start after a crash deletes it. */
 const FOUNDING = "founding";
-/** The same directory, once the generation is won. A crash no longer undoes that. */
+/**
+ * The name of `FOUNDING` after the founder has won the generation. From then on, a start after a crash completes the
+ * founding.
+ */
 const FOUNDED = "founded";
-/** The same, once the old data is out of the way. */
+/** The name of `FOUNDED` after the old member's data is out of the way. Its files then move into the data directory. */
 const INSTALLING = "installing";
-/** The file with the last claims of a marker, one in each line, until the founder's member is in place. */
+/**
+ * The file with the peer ids with which this directory has last tried to create a marker, one in each line. It is
+ * deleted once the next member is in place.
+ */
 const CLAIM = "claim";
-/** Files that belong to one member id. */
+/** The files beside the data that are valid for only one member id. */
 const MEMBER_FILES: ReadonlySet<string> = new Set(["peer-urls", "second-cluster", DIVERGED_MARKER, TERM_HISTORY]);
 
-/** The cluster that this directory belongs to, even without a member. Throws `DATA_DIR_MISMATCH`. */
+/**
+ * Reads which cluster this directory belongs to, even if it has no member. Undefined if it belongs to none. Throws
+ * `DATA_DIR_MISMATCH`.
+ */
 export async function readCluster(disk: Disk): Promise<ClusterIdentity | undefined> {
   const text = await readTextFile(disk, CLUSTER_MARKER);
   if (text === undefined) return undefined;
@@ -50,7 +65,10 @@ export function writeCluster(disk: Disk, { id, peerId, generation, recoveryRevis
   );
 }
 
-/** The random peer ids of the directory's last claims. With them, a founder that restarts recognises its marker. */
+/**
+ * Reads the random peer ids with which this directory has last tried to create a marker. With them, a founder that
+ * restarts recognises a marker as its own.
+ */
 export async function readClaims(disk: Disk): Promise<readonly ClusterId[]> {
   const ids = ((await readTextFile(disk, CLAIM)) ?? "").split("\n").map(parseId);
   return ids.flatMap((id) => (id ? [clusterId(id)] : []));
@@ -64,12 +82,18 @@ export function removeClaim(disk: Disk): Promise<void> {
   return disk.remove(CLAIM);
 }
 
-/** For a restart in place: the next member has the data of the last one, but another id. */
+/**
+ * Deletes the files that are valid only for the last member id. After a restart in place, the next member has the same
+ * data, but another id.
+ */
 export async function forgetMember(disk: Disk): Promise<void> {
   for (const name of await disk.list("")) if (MEMBER_FILES.has(name)) await disk.remove(name);
 }
 
-/** Returns an empty disk for the first member of a generation. */
+/**
+ * Creates the empty subdirectory in which a founder prepares the first member of a generation, and returns it as a
+ * disk.
+ */
 export async function beginFounding(disk: Disk): Promise<Disk> {
   await abandonFounding(disk);
   await disk.makeDirectory(FOUNDING);
@@ -80,7 +104,9 @@ export function abandonFounding(disk: Disk): Promise<void> {
   return disk.remove(FOUNDING);
 }
 
-/** The last write of the copy. `commitFounding` then needs no free space. */
+/**
+ * Writes the last file of the founder's prepared member: its cluster. After that, `commitFounding` needs no free space.
+ */
 export function prepareFounding(disk: Disk, cluster: ClusterIdentity): Promise<void> {
   return writeCluster(withoutLock(disk, FOUNDING), cluster);
 }
@@ -89,7 +115,10 @@ export function commitFounding(disk: Disk): Promise<void> {
   return disk.rename(FOUNDING, FOUNDED);
 }
 
-/** Replaces the old member with the one of `commitFounding`, if there is one. Neither may be open. Safe to repeat. */
+/**
+ * Replaces the directory's old member with the one that `commitFounding` has committed, if there is one. Neither member
+ * may be open. Safe to repeat after a crash.
+ */
 export async function finishFounding(disk: Disk): Promise<void> {
   const names = await disk.list("");
   if (names.includes(FOUNDING)) await abandonFounding(disk);
@@ -103,8 +132,9 @@ export async function finishFounding(disk: Disk): Promise<void> {
 }
 
 /**
- * Moves the data of a removed member aside. Only the data of the previous removed member is deleted. `dataOf` is the cluster
- * that the data belongs to, if that is known. It may be an earlier generation than `cluster`.
+ * Moves the data of a removed member into `removed/`, and deletes what that held before. The directory then belongs to
+ * `cluster`. `dataOf` is the cluster that the moved data belongs to, if that is known. It may be an earlier generation
+ * than `cluster`.
  */
 export async function retireData(
   disk: Disk,
@@ -113,16 +143,19 @@ export async function retireData(
   retry: DescriptorRetry = new DescriptorRetry(),
 ): Promise<void> {
   await retry.run(async () => {
-    // An empty directory without the marker could bootstrap a second cluster.
+    // Record the cluster first. An empty directory without that record could bootstrap a second cluster.
     await writeCluster(disk, cluster);
     await disk.makeDirectory(REMOVING);
     if (dataOf !== undefined) await writeCluster(withoutLock(disk, REMOVING), dataOf);
   });
-  // A retry must not begin again: it would replace the data that is aside already.
+  // Retry this step by itself. A retry from the beginning would replace the data that has already been moved aside.
   await retry.run(() => finishRetiring(disk));
 }
 
-/** Instead of `retireData`, for a learner that has got neither a snapshot nor an entry. */
+/**
+ * Deletes the files of a removed learner that has got neither a snapshot nor an entry. Unlike `retireData`, it keeps
+ * what `removed/` holds.
+ */
 export async function discardLearner(disk: Disk, cluster: ClusterIdentity): Promise<void> {
   await writeCluster(disk, cluster);
   await disk.makeDirectory(DISCARDING);
@@ -143,8 +176,9 @@ export async function finishRetiring(disk: Disk): Promise<void> {
 }
 
 /**
- * Makes room on a full disk: deletes the data of the last removed member, if this running cluster has all of it. The data of
- * another generation may have writes that a recovery has lost, so it is kept, like data of an unknown cluster.
+ * Makes room on a full disk: deletes the data in `removed/` if it belongs to `cluster`, which runs, and so has all of
+ * it. The data of another generation may have writes that a recovery has lost. So that data is kept, and so is the data
+ * of an unknown cluster.
  */
 export async function deleteRemoved(
   disk: Disk,
@@ -154,7 +188,7 @@ export async function deleteRemoved(
   if (names.length === 0) return "none";
   const dataOf = await readCluster(withoutLock(disk, REMOVED)).catch(() => undefined);
   if (!isSameCluster(dataOf, cluster)) return "kept";
-  // The marker goes last, so that the next call completes this one after a crash.
+  // Delete the file that names the cluster last. After a crash, the next call needs it to complete the deletion.
   for (const name of names) if (name !== CLUSTER_MARKER) await disk.remove(`${REMOVED}/${name}`);
   await disk.remove(REMOVED);
   return "deleted";

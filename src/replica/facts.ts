@@ -14,24 +14,24 @@ import { isSuperseded, supersedes } from "./generations/generations.ts";
 import type { Uploads } from "./generations/uploads.ts";
 import { directoryOf, hasData, type State } from "./state.ts";
 
-/** What never changes in a process. */
+/** A replica's configuration. It never changes while the process runs. */
 export interface Config {
   readonly name: string;
   readonly clusterToken: string;
   readonly zone: string | undefined;
-  /** Random for each start. */
+  /** Identifies this process. It is random for each start. */
   readonly instance: string;
-  /** Unix time in milliseconds. */
+  /** When the process started, as Unix time in milliseconds. */
   readonly startedAt: number;
   /** The id of the cluster that this replica would bootstrap. */
   readonly candidate: ClusterId;
-  /** Undefined without a peer port. */
+  /** The address at which other replicas reach this one. Undefined without a peer port. */
   readonly peerUrl: string | undefined;
-  /** The addresses from the options. */
+  /** The peer addresses that the options `peers` and `discovery` list. */
   readonly seeds: readonly string[];
   readonly authority: Authority;
   readonly policy: Policy;
-  /** Undefined if the replica never gets the data. */
+  /** The largest store that this replica has room for. Undefined if it may not vote, and so never gets the data. */
   readonly capacity?: Capacity | undefined;
   readonly closeTimeoutMs: number;
   readonly hasBackup: boolean;
@@ -50,25 +50,28 @@ export interface Config {
   readonly drawId: () => MemberId;
 }
 
-/** Set once the application has called `handover()` or `close()`. The replica then takes no vote from a replica that stays. */
+/**
+ * A replica's shutdown, with its deadlines. It begins when the application calls `handover()` or `close()`. From then
+ * on, the replica takes no vote from a replica that stays.
+ */
 export interface Exit {
   /** After "close", the replica stops as soon as the cluster does not need it. */
   readonly kind: "handover" | "close";
   readonly transferLeadership: boolean;
   readonly leave: boolean;
-  /** 0 if the replica does not wait at all. */
+  /** The time for the whole shutdown. 0 if the replica does not wait at all. */
   readonly timeoutMs: number;
-  /** Until when the cluster goes on serving for this process's functions under locks. */
+  /** Until when the cluster keeps serving so that this process's functions under locks can finish. */
   readonly jobDeadline: number;
-  /** Until when it waits for a successor. */
+  /** Until when the replica waits for another replica to take over its vote. */
   readonly deadline: number;
-  /** Until when it waits for the seal and its upload. */
+  /** Until when the replica waits for the seal and its upload. */
   readonly uploadDeadline: number;
-  /** The fatal error, if that is why it closes. */
+  /** The fatal error, if the replica closes because of one. */
   readonly error?: StoreError | undefined;
 }
 
-/** The last call of discovery, or of the backup target. */
+/** The result of the last call of discovery, or of the last read of the backup target. */
 export interface LastCall<T> {
   readonly hasEnded: boolean;
   readonly value: T | undefined;
@@ -78,31 +81,39 @@ export interface LastCall<T> {
 /** The member that runs in this replica. */
 export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "members" | "origin"> {
   readonly id: MemberId;
-  /** Undefined until it has the state of the cluster. */
+  /** The member's cluster. Undefined until the member has the cluster's data. */
   readonly cluster: ClusterIdentity | undefined;
   readonly phase: "running" | "closing" | "stopped";
-  /** Set once it has failed, and has released its files. */
+  /** The error with which the member has failed. Set only after it has released its files. */
   readonly error: StoreError | undefined;
   readonly conf: ConfState;
   readonly clientUrl: string | undefined;
   readonly localUrl: string | undefined;
-  /** The decision of the autopilot, while this member leads. */
+  /** The plan of this member's autopilot. Undefined unless the member leads. */
   readonly plan: Omit<Plan, "isForming"> | undefined;
-  /** The end of its log. */
+  /** The end of the member's log. */
   readonly position: Position;
-  /** The member itself has seen another generation in the backup target. */
+  /**
+   * The member itself has seen in the backup target that a later generation, or another founder, has replaced its own.
+   */
   readonly isSuperseded: boolean;
-  /** Why it waits for the backup target. */
+  /** Why the member waits for the backup target, as text for the status. Undefined if it does not wait. */
   readonly waitReason: string | undefined;
-  /** See `Generation.rolledBackTo`. */
+  /**
+   * Above 0 if the rollback check has found that the backups have writes that the disks have lost. See
+   * `Generation.rolledBackTo`.
+   */
   readonly rolledBackTo: number;
   readonly hasPassedRollbackCheck: boolean;
-  /** Its clients wait for the rollback check. */
+  /** The member makes its clients wait until the rollback check has compared its log with the backups. */
   readonly isCheckingBackups: boolean;
-  /** It has had a leader since a start, but has not passed the rollback check. */
+  /**
+   * The member has had a leader since its start, but has not passed the rollback check. So it may have served from a
+   * restored disk.
+   */
   readonly mayHaveServedUnchecked: boolean;
   readonly isUploadingSeal: boolean;
-  /** It has lost its quorum as the leader, and uploads its last writes. */
+  /** The member has lost its quorum as the leader, and is uploading its last writes to the backup target. */
   readonly isUploadingLate: boolean;
   /** This member is the last leader that it knows of. So the uploads of the last term in its log are its own. */
   readonly hasLedLast: boolean;
@@ -110,65 +121,76 @@ export interface RunningMember extends Pick<ClusterView, "term" | "leader" | "me
   hasPersistedRemovalOf(id: MemberId): boolean;
 }
 
-/** The last copy of the data has not fit on the disk. */
+/** Describes the last attempt to copy the cluster's data to this replica, which failed because the disk was full. */
 export interface FailedCopy {
   readonly retryAt: number;
-  /** The directory has old data that the replica must not delete. */
+  /** The directory `removed/` takes space with old data that the replica must not delete. */
   readonly hasRemovedData: boolean;
 }
 
-/** What the replica itself is. */
+/** What a replica knows about itself, without any other replica. */
 export interface Self {
   readonly config: Config;
   readonly state: State;
   readonly exit: Exit | undefined;
   /** The replica is shutting down, but a function under a lock, or another process with its directory, still needs the cluster. */
   readonly isInUse?: boolean | undefined;
-  /** The replica has called `close()`, and the rest of its time is reserved for the seal and the upload. */
+  /**
+   * The replica has called `close()`, and its time to wait for a successor is over. The rest of its time is reserved
+   * for the seal and the upload.
+   */
   readonly isLate?: boolean | undefined;
   readonly failedCopy?: FailedCopy | undefined;
-  /** The backoff after `failedCopy` is not over. */
+  /** The last copy of the data did not fit on the disk, and the backoff before the next copy is not over. */
   readonly isDiskFull?: boolean | undefined;
 }
 
 export interface Input extends Self {
   readonly now: number;
-  /** Those of all linked replicas. */
+  /** The newest reports of all linked replicas, also of those that belong to another cluster. */
   readonly reports: readonly Report[];
-  /** The instances among them that this replica has dialled. */
+  /** The instances of the linked replicas that this replica has dialled itself. The other ones have only dialled in. */
   readonly found: ReadonlySet<string>;
-  /** The dialled addresses that have responded or failed once. */
+  /** The dialled addresses that have responded or failed at least once. */
   readonly tried: ReadonlySet<string>;
-  /** Why there is no link to one of them, although it responds. */
+  /** Why there is no link to a dialled address at which something responds, for example a wrong secret. */
   readonly problem: string | undefined;
-  /** The errors of the addresses at which nothing responds. */
+  /** The errors of the dialled addresses at which nothing responds. */
   readonly dialErrors: readonly string[];
   readonly discovery: LastCall<readonly string[]> | undefined;
-  /** Without the backups that are known to be corrupt. */
+  /**
+   * The last read of the backup target, without the backups that are known to be corrupt. Undefined without a target.
+   */
   readonly target: LastCall<Contents> | undefined;
-  /** Undefined while the replica has a leader, or no target. */
+  /** When uploads have arrived in the backup target. Undefined while the replica has a leader, or has no target. */
   readonly uploads: Uploads | undefined;
-  /** The random peer ids of the directory's last claims. With them, a founder that restarts recognises its marker. */
+  /**
+   * The random peer ids with which this directory has last tried to create a marker. With them, a founder that restarts
+   * recognises a marker as its own.
+   */
   readonly claims: readonly ClusterId[];
-  /** Why the last claim has failed, until it is time to try again. */
+  /** Why the last attempt to found a generation has failed. Undefined once it is time to try again. */
   readonly claimFailure: string | undefined;
-  /** Set exactly while `directoryOf(state)` is "running". */
+  /** The member that runs in this replica. Set exactly while `directoryOf(state)` is "running". */
   readonly member: RunningMember | undefined;
 }
 
-/** The input, and the cluster as its reports show it. */
+/** Everything that a replica's decisions read: its `Input`, and what the reports show of the cluster. */
 export interface ReplicaFacts extends Input {
   readonly id: MemberId;
   readonly cluster: ClusterIdentity | undefined;
-  /** The other replicas of this generation. */
+  /** The reports of the other replicas of this generation. */
   readonly peers: readonly Report[];
-  /** This replica's own view. Undefined until it has the state of the cluster. */
+  /**
+   * The cluster as this replica's own member, or its sealed data, shows it. Undefined until the replica has the
+   * cluster's data.
+   */
   readonly ownView: ClusterView | undefined;
-  /** Those of all replicas of this generation that have one. */
+  /** The views of all replicas of this generation that have one, including this replica. */
   readonly views: readonly ClusterView[];
-  /** The newest of them. */
+  /** The newest view of the cluster that any replica of this generation has. */
   readonly view: ClusterView | undefined;
-  /** The newest plan of a leader. */
+  /** The leader's plan, if the newest view is the leader's. */
   readonly plan: Plan | undefined;
   /** The newest later generation that a linked replica belongs to. */
   readonly successor: ClusterIdentity | undefined;
@@ -180,9 +202,9 @@ export interface ReplicaFacts extends Input {
    * that gets neither serves on. No replica passes it on, or one wrong backup URL would stop a healthy cluster.
    */
   readonly isSuperseded: boolean;
-  /** The backups have writes that the disks of this generation have lost. */
+  /** The disks of this generation were restored from old copies: the backups have writes that the disks have lost. */
   readonly isRolledBack: boolean;
-  /** The generation is sealed, superseded or rolled back. */
+  /** This generation serves no more: it is sealed, superseded or rolled back. */
   readonly isOver: boolean;
 }
 
@@ -191,7 +213,8 @@ export function factsOf(input: Input): ReplicaFacts {
   const directory = directoryOf(input.state);
   const { id, cluster } = directory;
   const peers = reports.filter((report) => isSameCluster(report.cluster, cluster));
-  // Sealed data may be the last copy. So only a replica that has the data of a later generation replaces it.
+  // Sealed data may be the last copy. So a later generation replaces it only if the reporting replica has that
+  // generation's data, or is founding it.
   const mayReplace = ({ view, isFounding }: Report): boolean =>
     directory.kind !== "sealed" || view !== undefined || isFounding === true;
   const later = reports.filter((each) => supersedes(each.cluster, cluster) && mayReplace(each));
@@ -202,7 +225,7 @@ export function factsOf(input: Input): ReplicaFacts {
   const ownView = ownViewOf(input, peers, superseded);
   const views = [ownView, ...peers.map((peer) => peer.view)].filter((each) => each !== undefined);
   const view = newestView(views);
-  // The report of a stray old disk must not stop a healthy member.
+  // Trust this replica's own view first. The report of a replica with a stray old disk must not stop a healthy member.
   const isRolledBack = (ownView ?? view)?.rolledBackTo !== undefined;
   const isOver = superseded || isRolledBack || views.some(({ position }) => position?.isSealed);
   return {
@@ -252,7 +275,9 @@ function ownViewOf(input: Input, peers: readonly Report[], isSuperseded: boolean
   };
 }
 
-/** The view of the highest term counts. Within a term, the leader's is the newest. */
+/**
+ * Returns the view with the highest term. Within a term, the leader's view wins, and then a view that knows the leader.
+ */
 function newestView(views: readonly ClusterView[]): ClusterView | undefined {
   const rank = ({ leader, plan }: ClusterView): number => (plan !== undefined ? 2 : Number(leader !== undefined));
   return views.toSorted((a, b) => b.term - a.term || rank(b) - rank(a))[0];
@@ -266,20 +291,24 @@ export function isForming({ state }: Self): boolean {
     : directory.kind === "running" && directory.forming !== undefined;
 }
 
-/** Whether a new cluster serves no clients, because it waits for its voters. */
+/** Whether this replica has founded a generation that serves no clients yet, because it waits for its other voters. */
 export function isGathering(input: Input): boolean {
   const directory = directoryOf(input.state);
   if (directory.kind === "running") return directory.forming?.holdsClients === true;
-  // A replica that shuts down founds a generation only if no other replica stays.
+  // A founder that is shutting down waits for no voters: it founds a generation only if no other replica stays.
   if (directory.kind !== "starting" || !directory.isFounder || input.exit !== undefined) return false;
-  // A list names replicas that should be there. Otherwise only those count that need no snapshot, which may take long.
+  // Wait only for voters that are expected soon. With a fixed list, these are all listed replicas. Otherwise they are
+  // the replicas that need no snapshot, because a snapshot may take long.
   const { voters, listed } = input.config.policy;
   const { generation = 1 } = directory.cluster ?? {};
   const others = input.reports.filter((each) => generation > 1 && mayRestartInPlace(each, generation));
   return Math.min(voters, listed?.length ?? 1 + others.length) >= 3;
 }
 
-/** Whether a replica has the sealed state with which this generation begins, or still opens its directory. */
+/**
+ * Whether a replica can probably join this generation without a snapshot: it has the sealed state from which the
+ * generation begins, or is still opening its directory.
+ */
 export function mayRestartInPlace(report: Report, generation: number): boolean {
   const { hasData, id, view, shutdown, needsNoSnapshot } = report;
   if (shutdown !== "no") return false;
@@ -294,7 +323,7 @@ export function quorumLoss(configuration: Configuration, { member, peers }: Repl
   return lostQuorum(configuration, isUp)?.text;
 }
 
-/** The part of this replica's report that depends on no other replica. */
+/** The part of this replica's report that does not depend on any other replica. */
 export function ownReport({ config, state, exit, isInUse, isLate, isDiskFull }: Self): Report {
   const { instance, name, peerUrl = "", authority, clusterToken, zone, startedAt } = config;
   const directory = directoryOf(state);

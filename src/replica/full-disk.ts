@@ -5,14 +5,20 @@ import type { World } from "../platform/world.ts";
 import { deleteRemoved } from "./directory.ts";
 import type { FailedCopy } from "./facts.ts";
 
-/** The backoff doubles with each failure. Each attempt fills a disk that the application may need too. */
+/**
+ * How long a replica waits for the next copy of the data, after the first one has not fit. The time doubles with each
+ * failure, because each attempt fills a disk that the application may need too.
+ */
 const BACKOFF_MIN_MS = 10_000;
 const BACKOFF_MAX_MS = 300_000;
 
 export class FullDisk {
-  /** Set until a copy succeeds. */
+  /** Set when a copy of the data has not fit on the disk, until a copy succeeds. */
   failedCopy: FailedCopy | undefined;
-  /** Pending while files are deleted. Nothing else may move them meanwhile. Never rejects. */
+  /**
+   * Pending while the old data in `removed/` is being deleted. No other code may move those files meanwhile. Never
+   * rejects.
+   */
   working: Promise<void> | undefined;
   readonly #world: Pick<World, "clock" | "disk" | "log">;
   readonly #wake: () => void;
@@ -23,7 +29,10 @@ export class FullDisk {
     this.#wake = wake;
   }
 
-  /** The leader of `cluster` has sent the copy. */
+  /**
+   * Call this when a snapshot from the leader of `cluster` has not fit on the disk. Deletes old data if it can, and
+   * otherwise starts the backoff.
+   */
   onCopyFailed(cluster: ClusterIdentity | undefined): void {
     this.working ??= this.makeRoom(cluster).then((removed) => {
       this.working = undefined;
@@ -39,7 +48,10 @@ export class FullDisk {
     this.#failures = 0;
   }
 
-  /** `cluster` must have a leader, or a member in this directory with its data. Never rejects. */
+  /**
+   * Deletes the old data in `removed/` if it belongs to `cluster`. That cluster's data must exist elsewhere: on a
+   * leader, or in this directory's member. Never rejects.
+   */
   async makeRoom(cluster: ClusterIdentity | undefined): ReturnType<typeof deleteRemoved> {
     const { disk, log } = this.#world;
     try {

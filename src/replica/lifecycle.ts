@@ -75,11 +75,16 @@ export interface LifecycleOptions extends Omit<ServerOptions, "bootstrap"> {
   readonly autopilot: AutopilotSettings;
 }
 
-/** The tick of a replica that waits for nothing. Each change wakes it, so this tick is only a safeguard. */
+/**
+ * How often an idle replica updates its state. Each change wakes the replica anyway, so this tick is only a safeguard.
+ */
 const IDLE_TICK_MS = 5_000;
-/** One update makes only a few transitions. */
+/** The most state transitions in one update. More would mean an endless loop, which is a bug. */
 const TRANSITIONS_MAX = 16;
-/** A member with data waits this long for a target that it has used, which may name a later generation. */
+/**
+ * How long a replica waits for its first read of the backup target before it starts its member. The target may show
+ * that a later generation has replaced the member's.
+ */
 const TARGET_WAIT_MS = 2_000;
 
 export class Lifecycle implements Stage {
@@ -91,12 +96,12 @@ export class Lifecycle implements Stage {
   state!: ReplicaState;
   server: Server | undefined;
 
-  /** With a clock whose timers end with the replica. */
+  /** The replica's world. The timers of its clock end when the replica stops. */
   readonly #world: OwnedWorld;
   readonly #links: Links;
   readonly #isWanted: () => boolean;
   readonly #onFailure: (error: StoreError) => void;
-  // These are set by `#open`, before any other method runs.
+  // `#open` sets the following fields, before any other method runs.
   #lock!: DiskLock;
   #config!: Config;
   #founder!: Founder;
@@ -107,18 +112,18 @@ export class Lifecycle implements Stage {
   #state: State | undefined;
   #exit: Exit | undefined;
   #hasJobs = false;
-  // The results of the last update.
+  // The following fields hold the results of the last update.
   #facts: ReplicaFacts | undefined;
   #search: Search = NO_SEARCH;
   #readiness: Readiness | undefined;
 
-  /** The call of `bootstrap` or `recover` that waits for its member to run. */
+  /** Set while a call of `bootstrap` or `recover` waits for the new member to run. */
   #command: Deferred<void> | undefined;
-  /** Pending while the cluster serves no clients. */
+  /** Pending while a new cluster makes its clients wait for its voters. */
   #formed: Deferred<void> | undefined;
   #isUpdateDue = false;
   #tick: { readonly ms: number; readonly timer: Timer } | undefined;
-  /** Since when the replica is not ready, and the reason that it has logged. */
+  /** Set while the replica is not ready: since when, and the last reason that it has logged. */
   #notReady: { readonly since: number; logged?: string | undefined } | undefined;
 
   /**
@@ -173,7 +178,7 @@ export class Lifecycle implements Stage {
   }
 
   /**
-   * The running member, in any phase.
+   * The replica's member, even if it is closing or has stopped. Undefined if the replica has none.
    * @internal
    */
   get member(): Server | undefined {
@@ -206,7 +211,10 @@ export class Lifecycle implements Stage {
     }
   }
 
-  /** The signal aborts when the caller no longer waits. Unless its claim is sent, the recovery then ends: it must not strike later. */
+  /**
+   * Carries out `recover`. The signal aborts when the caller no longer waits. The recovery then ends, unless it has
+   * already tried to create the marker: it must not replace the cluster later, when nobody expects it.
+   */
   async recover(request: RecoveryRequest, callerSignal?: AbortSignal): Promise<Recovery> {
     const call = new AbortController();
     const { signal } = call;
@@ -234,7 +242,8 @@ export class Lifecycle implements Stage {
     };
     const unsubscribe = onceAborted(callerSignal, () => call.abort());
     try {
-      // The timers of a stopped replica never fire, so the call would wait for ever.
+      // Fail the call when the replica stops. The timers of a stopped replica never fire, so the call would wait for
+      // ever.
       return await unlessAborted(
         recover(replica, request),
         this.#ended.signal,
@@ -248,13 +257,16 @@ export class Lifecycle implements Stage {
     }
   }
 
-  /** If the replica stops, that is the first cause. */
+  /**
+   * The error that a failed `recover` reports. If the replica is closing or has failed, the error names that as the
+   * first cause.
+   */
   #errorOfRecovery(error: unknown): unknown {
     const state = this.#state?.kind === "stopped" ? this.#state.from : this.#state;
     const stopError = state?.kind === "stopping" ? state.error : undefined;
     const failure = stopError ?? this.#exit?.error ?? this.#facts?.member?.error;
     if (this.#exit?.kind !== "close" && failure === undefined) return explainStop(error);
-    // A close or a failure cancels the founding, and the calls of the target.
+    // A close or a failure of the replica shows as CANCELLED or STOPPED. Any other error has a cause of its own.
     if (!StoreError.is(error, "CANCELLED") && !StoreError.is(error, "STOPPED")) return error;
     const stopped = new StoreError("STOPPED", { outcome: error.outcome, cause: failure });
     const what = failure === undefined ? "is shutting down" : "has failed";
@@ -274,7 +286,7 @@ export class Lifecycle implements Stage {
     return Promise.race([sleep(this.#world.clock, ms), this.stopped]);
   }
 
-  /** Resolves when the member of the new generation runs. */
+  /** Enters a state that begins a new generation. Resolves when the member of that generation runs. */
   #beginFounding(state: State): Promise<void> {
     const { promise } = (this.#command = deferred());
     this.#enter(state);
@@ -355,7 +367,10 @@ export class Lifecycle implements Stage {
     return isResting(this.#state!) && hasPlan(facts) && (!isLeader(facts) || this.#host.isIdleLeader);
   }
 
-  /** An idle leader still calls discovery and reads the backup target, at the tick after that is due. */
+  /**
+   * The interval of the tick while the replica is idle. An idle leader still calls discovery and reads the backup
+   * target, so its next tick comes just after one of these is due.
+   */
   get #idleMs(): number {
     const facts = this.#facts!;
     if (!isLeader(facts)) return IDLE_TICK_MS;
@@ -364,7 +379,10 @@ export class Lifecycle implements Stage {
     return Math.min(IDLE_TICK_MS, Math.min(discoveryAt, targetAt) - facts.now + TICK_MS);
   }
 
-  /** An error here stops the replica, never the embedding process. */
+  /**
+   * Collects the facts, makes all state transitions that are due, and runs their effects. An error here stops the
+   * replica, never the embedding process.
+   */
   #update(): void {
     if (this.#state === undefined || this.#state.kind === "stopped") return;
     this.#tickEvery(TICK_MS);
@@ -375,14 +393,15 @@ export class Lifecycle implements Stage {
         if (count === TRANSITIONS_MAX) fail("lifecycle", `the state ${facts.state.kind} does not settle`);
         const next = nextState(facts.state, facts, this.#search);
         if (next === facts.state) break;
-        // A leader that stops has no plan any more. But the others must hear its last one, which releases them.
+        // Send the report before the transition. A leader that stops has no plan any more, but the other replicas must
+        // get its last plan, which lets them stop.
         this.#report(facts);
         this.#enter(next);
         facts = this.#collectFacts();
       }
       this.#runEffects(facts);
     } catch (cause) {
-      // A state with work in flight stops when that is done.
+      // Stop at once if the replica rests. If its state has work in flight, it stops when that work is done.
       this.#exit = immediateExit(this.#exit?.error ?? toStoreError(cause), this.#world.clock.now());
       if (isResting(this.#state)) this.#enter(failed(this.#state, this.#exit.error!));
     }
@@ -427,13 +446,13 @@ export class Lifecycle implements Stage {
     this.#work(state)
       .then(finish)
       .catch((cause) => {
-        // A close ends the wait for descriptors. The next start completes the work.
+        // A close cancels the wait for free file descriptors. That is no error: the next start completes the work.
         const isInterrupted = this.#exit?.kind === "close" && isChangingRole(state) && isDescriptorShortage(cause);
         finish(failed(state, isInterrupted ? this.#exit?.error : toStoreError(cause)));
       });
   }
 
-  /** Returns the next state. An error is fatal. */
+  /** Does the slow work of a state, and returns the next state. An error stops the replica. */
   async #work(state: Working): Promise<State> {
     switch (state.kind) {
       case "adopting":
@@ -464,7 +483,7 @@ export class Lifecycle implements Stage {
       const command = this.#command;
       this.#command = undefined;
       command?.reject(error);
-      // The target is unsafe, or has another format. So a retry cannot help.
+      // These errors mean that the backup target is unsafe, or has another format. So a retry cannot help.
       const isFinal = StoreError.is(error) && ["BAD_CONFIG", "FORMAT_TOO_NEW", "FORMAT_TOO_OLD"].includes(error.code);
       if (command === undefined && isFinal) throw error;
       return from;
@@ -475,7 +494,8 @@ export class Lifecycle implements Stage {
     const { id, cluster, isFounder, isRestart } = state;
     const { clock } = this.#world;
     const since = clock.now();
-    // Old disks may return after a recovery, with a quorum. They should not serve again, not even for a moment.
+    // Wait briefly for the first read of the backup target. Old disks may return with a quorum after a recovery has
+    // replaced them. They should not serve again, not even for a moment.
     const deadline = since + TARGET_WAIT_MS;
     while (this.#founder.lastRead?.hasEnded === false && clock.now() < deadline) await sleep(clock, 5);
     this.#collectFacts();
@@ -493,11 +513,11 @@ export class Lifecycle implements Stage {
     const hasMember = this.member !== undefined;
     const closeError = await this.#host.stop(state).catch(toStoreError);
     const error = state.error ?? closeError;
-    // A member logs the error with which it fails.
+    // Log the error only if no member has logged it already. A member logs the error with which it fails.
     if (error !== undefined && (!hasMember || error.code === "BACKUP_INCOMPLETE")) {
       log.error({ code: error.code, error: error.message }, "the member is stopping");
     }
-    // Otherwise each start would find the disk as full as this one.
+    // Delete old data now. Otherwise each later start would find the disk as full as this one did.
     if (error?.code === "DISK_FULL") await this.#host.fullDisk.makeRoom(this.#facts && liveClusterOf(this.#facts));
     await this.#release();
     const stopped: State = { kind: "stopped", from: state };
@@ -509,7 +529,10 @@ export class Lifecycle implements Stage {
     return stopped;
   }
 
-  /** Does what the facts ask for, in any state. */
+  /**
+   * Acts on the facts, in any state: polls discovery and the backup target, dials replicas, sends the report, and
+   * publishes the status.
+   */
   #runEffects(facts: ReplicaFacts): void {
     const { state, plan, member } = facts;
     const search = this.#search;
@@ -533,7 +556,8 @@ export class Lifecycle implements Stage {
     this.#links.setTargets(search.urls);
     this.#report(facts);
     this.#publish(readiness.state, readiness.usesMember ? this.member : undefined);
-    // After the clients have got the member, so that the caller's next call finds it.
+    // Resolve `bootstrap` or `recover` only after `#publish` has given the member to the clients, so that the caller's
+    // next call finds it.
     if (state.kind === "running" && member?.cluster !== undefined) {
       this.#command?.resolve();
       this.#command = undefined;
@@ -558,7 +582,8 @@ export class Lifecycle implements Stage {
     const notReady = this.#notReady;
     const isDue =
       notReady !== undefined && clock.now() - notReady.since >= (this.#readiness?.warnAfterMs ?? WARN_AFTER_MS);
-    // Each retry of a founding changes the reason for a moment. Its failure would then be logged again and again.
+    // Do not log the reason while a failed founding is retried. Each retry changes the reason for a moment, so the same
+    // failure would be logged again and again.
     const { lastFailure } = this.#founder;
     const isRetry = this.#state?.kind === "claiming" && lastFailure !== undefined && lastFailure === notReady?.logged;
     if (isDue && !isRetry && state.reason !== notReady.logged) {
@@ -578,7 +603,10 @@ export class Lifecycle implements Stage {
 
   // --- the directory and the peer port ---
 
-  /** Returns the first state. */
+  /**
+   * Locks the directory, completes work that a crash has interrupted, opens the peer port, and creates the replica's
+   * parts. Returns the first state.
+   */
   async #open(process: RaftHostWorld, options: LifecycleOptions, instance: string, metrics: Metrics): Promise<State> {
     const world = this.#world;
     const { disk } = world;
@@ -596,7 +624,7 @@ export class Lifecycle implements Stage {
     if (listenPeerUrl !== undefined) {
       const listening = await this.#links.listen(listenPeerUrl, allowedOrigins, advertisePeerUrl);
       const url = (peerUrl = advertisePeerUrl ?? listening);
-      // The leader could never add this replica, and would keep trying instead of adding another one.
+      // Without a port, the leader could never add this replica, and would keep trying instead of adding another one.
       if (!hasPort(url)) throw badConfig(`the peer address ${url} needs a port`);
       const { discovery = [] } = autopilot;
       if (typeof discovery !== "function") seeds.push(...discovery.map((address) => peerUrlOf(address, url)));
@@ -639,19 +667,22 @@ export class Lifecycle implements Stage {
     return cluster === undefined ? { kind: "waiting", id, cluster } : { kind: "spare", id, cluster };
   }
 
-  /** Also after an `#open` that has failed. */
+  /**
+   * Closes the peer port, ends the timers, and unlocks the directory. Also works after an `#open` that has failed
+   * halfway.
+   */
   async #release(): Promise<void> {
     this.#founder?.close();
     this.#recoveryRequests?.close();
     const warn = (error: unknown): void => this.#world.log.warn({ error: String(error) }, "close failed");
     await this.#links.close().catch(warn);
     this.#world.clock.end();
-    // Last, because a process that waits for the directory needs the port too.
+    // Unlock the directory last, because a process that waits for the directory needs the port too.
     await this.#lock?.close().catch(warn);
   }
 }
 
-/** Throws `BAD_CONFIG`. */
+/** Throws `BAD_CONFIG` if the options of a replica are invalid. */
 function checkOptions({ peers, clusterToken, autopilot, ...options }: LifecycleOptions): void {
   check(AUTOPILOT_OPTIONS, autopilot, "autopilot", "BAD_CONFIG");
   checkedOptions({ ...options, bootstrap: { kind: "alone" } });

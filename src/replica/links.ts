@@ -42,18 +42,24 @@ const BOOTSTRAP = 2;
 const RESULT = 3;
 const RECOVER = 4;
 const RECOVERED = 5;
-/** The receiver should send its report. */
+/** The kind of frame that asks the receiver to send its report. */
 const PING = 6;
 const REPORT_HEADER = 9;
 const REPORT_BYTES_MAX = 1 << 20;
-/** Like the limit of a member, because its connections share the port. */
+/** The largest frame on the peer port. It equals a member's limit, because the member's connections share this port. */
 const FRAME_BYTES_MAX = 64 << 20;
 const HEARTBEAT_MS = 1_000;
-/** A link closes after this many heartbeats without a frame. Counting them is safe if this process pauses. */
+/**
+ * A link closes after this many heartbeats without a frame. Unlike a timeout, a count does not expire while this
+ * process is paused.
+ */
 const SILENT_HEARTBEATS = 4;
-/** Traffic between the members of two replicas replaces at most this many heartbeats in a row: the link itself may be broken. */
+/**
+ * A replica skips heartbeats on a link while Raft traffic shows that the other replica is alive. It skips at most this
+ * many in a row, because the link itself may be broken.
+ */
 const SKIPPED_HEARTBEATS_MAX = 10;
-/** Before that, a new report is sent this many times, in case one is lost. */
+/** A replica sends each new report this many times before it skips any heartbeat, in case a copy is lost. */
 const REPORT_COPIES = 3;
 const DIAL = { maxFrameBytes: REPORT_BYTES_MAX, timeoutMs: 2_000, handshakeBytes: UNAUTHENTICATED_DIAL_BYTES_MAX };
 const HANDSHAKE_MS = 5_000;
@@ -63,8 +69,9 @@ const LINKS_MAX = 2_048;
 const COMMAND_TIMEOUT_MS = 10_000;
 export const CALLER_LOST = "the replica has lost contact with the command: try again";
 /**
- * The ids in the handshake, which the proof covers. Only a command has the second. So whoever hijacks a
- * replica's link does not get the right to bootstrap or recover.
+ * The ids that say in the handshake who dials: a replica, or an operator's command. The proof of the secret covers the
+ * id, and only a link with the id `COMMAND` may bootstrap or recover. So an attacker who hijacks a replica's link
+ * cannot do that.
  */
 const REPLICA = memberId(1);
 const COMMAND = memberId(2);
@@ -74,14 +81,17 @@ type LinkWorld = Pick<RaftHostWorld, "network" | "clock" | "random" | "hmac"> & 
 };
 
 export interface LinksOptions extends LinkWorld, Pick<RaftHostWorld, "log"> {
-  /** As in this replica's reports. */
+  /** The id of this process, as in `Report.instance`. */
   readonly instance: string;
   readonly clusterToken: string;
-  /** A report has changed, a link has closed, or an address has failed for the first time. */
+  /** Called when a report has changed, a link has closed, or an address has failed for the first time. */
   readonly onChange: () => void;
-  /** Handles `requestBootstrap`. */
+  /** Carries out an operator's command to bootstrap, which `requestBootstrap` has sent. */
   readonly onBootstrap: () => Promise<void>;
-  /** Handles `requestRecovery`. The signal aborts when the caller's link closes. */
+  /**
+   * Carries out a command to recover, which `requestRecovery` has sent. The signal aborts when the caller's link
+   * closes.
+   */
   readonly onRecover: (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
   /** The member that runs in this replica, if there is one. */
   readonly member?: () => Pick<RaftHost, "connectedSince" | "receivedBytes"> | undefined;
@@ -90,29 +100,34 @@ export interface LinksOptions extends LinkWorld, Pick<RaftHostWorld, "log"> {
 interface Link {
   readonly connection: Connection;
   readonly target: Target | undefined;
-  /** Set for the link of a command. It aborts when the link closes. */
+  /** Set if the other end is an operator's command, and not a replica. It aborts when the link closes. */
   readonly command: AbortController | undefined;
   received: { readonly sequence: number; readonly report: Report } | undefined;
   silentHeartbeats: number;
-  /** When the last frame arrived. */
+  /** When the last frame arrived on this link. */
   heardAt: number;
-  /** The bytes that had arrived from the other replica's member at the last heartbeat. */
+  /** How many bytes this replica's member had received from the other replica's member, at the last heartbeat. */
   memberBytes: number;
-  /** How often the newest report was sent. */
+  /** How often this replica has sent its newest report over this link. */
   copies: number;
 }
 
-/** An address to which this replica keeps a link. */
+/**
+ * An address that this replica dials, and redials, to keep a link to it. It has nothing to do with the backup target.
+ */
 interface Target {
   readonly url: string;
   link: Link | undefined;
   timer: Timer | undefined;
   failures: number;
-  /** It has sent a report, or has failed. */
+  /** A replica at this address has sent a report, or an attempt to reach it has failed. */
   wasTried: boolean;
   /** Why there is no link, although something responds at the address. */
   problem: string | undefined;
-  /** Why nothing responds at the address. It is the first error in a row, so that the replica's status stays the same. */
+  /**
+   * Why nothing responds at the address. Later errors in a row do not replace the first one, so that the replica's
+   * status stays the same.
+   */
   dialError: string | undefined;
 }
 
@@ -141,8 +156,8 @@ export class Links {
   }
 
   /**
-   * Returns the address with the real port, which is also the default of `advertiseUrl`. Throws `ADDRESS_IN_USE` or
-   * `BAD_CONFIG`.
+   * Opens the peer port. Returns its address with the real port number, which is also the default of `advertiseUrl`.
+   * Throws `ADDRESS_IN_USE` or `BAD_CONFIG`.
    */
   async listen(url: string, allowedOrigins: readonly string[], advertiseUrl?: string): Promise<string> {
     this.#advertiseUrl = advertiseUrl;
@@ -155,7 +170,10 @@ export class Links {
     return this.#listener.url;
   }
 
-  /** The network for a member. Its peer listener gets its connections from this port. */
+  /**
+   * The network for this replica's member. The member opens no peer port of its own, but gets its connections from the
+   * replica's port.
+   */
   get memberNetwork(): Network {
     const { network } = this.#options;
     return {
@@ -172,8 +190,8 @@ export class Links {
   }
 
   /**
-   * The newest report of each linked process. A process may exit right after it has reported that it closes. So the next
-   * call still returns that report.
+   * Returns the newest report of each linked process. A process may exit right after it has reported that it closes. So
+   * the first call after its link has closed still returns that report.
    */
   takeReports(): readonly Report[] {
     const newest = new Map<string, NonNullable<Link["received"]>>();
@@ -185,22 +203,24 @@ export class Links {
     return [...newest.values()].map(({ report }) => report);
   }
 
-  /** The targets that have responded or failed once. */
+  /** The dialled addresses that have responded or failed at least once. */
   get tried(): ReadonlySet<string> {
     return new Set([...this.#targets.values()].flatMap(({ url, wasTried }) => (wasTried ? [url] : [])));
   }
 
-  /** The processes that this replica has reached by itself. The others have only dialled in. */
+  /**
+   * The instances of the replicas that this replica has dialled itself. The other linked replicas have only dialled in.
+   */
   get found(): ReadonlySet<string> {
     return new Set([...this.#targets.values()].flatMap(({ link }) => link?.received?.report.instance ?? []));
   }
 
-  /** Why there is no link to a target that responds, for example because of a wrong secret. */
+  /** Why there is no link to a dialled address at which something responds, for example because of a wrong secret. */
   get problem(): string | undefined {
     return [...this.#targets.values()].find(({ problem }) => problem !== undefined)?.problem;
   }
 
-  /** For each target at which nothing responds, the error with its address. */
+  /** The error of each dialled address at which nothing responds. Each text includes the address. */
   get dialErrors(): readonly string[] {
     return [...this.#targets.values()].flatMap(({ dialError }) => dialError ?? []);
   }
@@ -256,7 +276,10 @@ export class Links {
     await this.#listener?.close();
   }
 
-  /** The first frame says who handles the connection. */
+  /**
+   * Handles a new connection to the peer port. Its first frame says whether it is a link between replicas, or a
+   * connection for the member.
+   */
   #accept(connection: Connection): void {
     const timer = pauseAwareTimeout(this.#options.clock, HANDSHAKE_MS, () => connection.close("TIMEOUT: no handshake"));
     connection.onClose = () => timer.cancel();
@@ -325,7 +348,10 @@ export class Links {
     }, failed);
   }
 
-  /** Without a secret, only a certificate shows who is at an address. Discovery must not get around that. */
+  /**
+   * Dials an address. A replica with TLS and without a secret refuses an address without TLS, even if discovery has
+   * returned it: only a certificate could show who is there.
+   */
   #connect(url: string): Promise<Connection> {
     const { network, secret } = this.#options;
     if (this.#isSecure && secret === undefined && !usesTls(url))
@@ -362,7 +388,7 @@ export class Links {
     this.#send(link);
   }
 
-  /** Ignores unknown kinds of frames, which a newer release may send. */
+  /** Handles a frame from a link. Ignores unknown kinds of frames, which a newer release may send. */
   #onFrame(link: Link, frame: Uint8Array): void {
     link.silentHeartbeats = 0;
     link.heardAt = this.#options.clock.now();
@@ -391,7 +417,8 @@ export class Links {
       return;
     }
     if (link.target !== undefined) Object.assign(link.target, { failures: 0, wasTried: true, problem: undefined });
-    // Discovery has returned this replica's own address. The end that has dialled closes the link, and does not redial.
+    // This replica has reached itself, because discovery has returned its own address. The end that has dialled closes
+    // the link, and does not redial.
     if (link.received.report.instance === this.#options.instance) {
       link.received = undefined;
       if (link.target !== undefined) this.#drop(link, "done");
@@ -419,7 +446,10 @@ export class Links {
     return requestRecovery({ ...this.#options, network, signal }, url, { ...request, isForwarded: true });
   }
 
-  /** A slow receiver misses reports. It gets the newest one at a later heartbeat. */
+  /**
+   * Sends this replica's newest report over the link, unless its send buffer is full. A slow receiver then gets the
+   * newest report at a later heartbeat.
+   */
   #send(link: Link): void {
     if (this.#frame === undefined || link.connection.bufferedBytes >= REPORT_BYTES_MAX) return;
     link.copies += 1;
@@ -433,20 +463,24 @@ export class Links {
       if (link.silentHeartbeats >= SILENT_HEARTBEATS) this.#lost(link, "TIMEOUT: nothing received");
       else if (!isMemberHeard || link.copies < REPORT_COPIES) {
         this.#send(link);
-        // The other replica may be skipping its heartbeats.
+        // Ask for a report, because the other replica may be alive, and only skip its heartbeats.
         if (link.silentHeartbeats > 1) link.connection.send(Uint8Array.of(PING));
       }
     }
   }
 
-  /** Whether the traffic between the two members since the last heartbeat shows that the process at this link is alive. */
+  /**
+   * Whether this replica's member has received Raft traffic from the process at this link since the last heartbeat.
+   * That shows that the process is alive.
+   */
   #hasHeardMember(link: Link): boolean {
     const member = this.#options.member?.();
     const id = link.received?.report.id;
     if (member === undefined || id === undefined) return false;
     const before = link.memberBytes;
     link.memberBytes = member.receivedBytes(id);
-    // A newer connection may lead to the process that has taken this one's place.
+    // If the members' connection is newer than the link's last frame, it may lead to a new process with the same member
+    // id.
     const isSameProcess = (member.connectedSince(id) ?? Infinity) < link.heardAt;
     const isRecent = this.#options.clock.now() - link.heardAt < SKIPPED_HEARTBEATS_MAX * HEARTBEAT_MS;
     return link.memberBytes > before && isSameProcess && isRecent;
@@ -481,7 +515,10 @@ function isTransient(error: unknown): boolean {
   return StoreError.is(error) && ["UNAVAILABLE", "CONNECTION_LOST", "TIMEOUT", "STOPPED"].includes(error.code);
 }
 
-/** Both sides prove that they know the secret. The real ids are in the reports. */
+/**
+ * Runs the handshake of a link, in which both sides prove that they know the secret. Its member and cluster ids are
+ * placeholders: the real ones are in the reports.
+ */
 function shakeHands(
   { clock, random, hmac, secret, ownUrls }: Omit<LinkWorld, "network"> & Pick<HandshakeOptions, "ownUrls">,
   connection: Connection,
@@ -523,9 +560,9 @@ export async function requestRecovery(world: CommandWorld, url: string, request:
 
 type CommandWorld = Omit<LinkWorld, "network"> & {
   readonly network: Pick<Network, "dial">;
-  /** Closes the connection, which ends the command at the replica too. */
+  /** An abort closes the connection, which also cancels the command at the replica. */
   readonly signal?: AbortSignal | undefined;
-  /** The last sentence of the error, if the command gets no response. */
+  /** A sentence that says what the command may have done. It ends the error message if the command gets no response. */
   readonly effect?: string;
 };
 
@@ -533,7 +570,9 @@ const jsonFrame = (kind: number, value: object): Uint8Array =>
   concatBytes([Uint8Array.of(kind), encodeUtf8(JSON.stringify(value))]);
 const jsonIn = (frame: Uint8Array) => JSON.parse(decodeUtf8(frame.subarray(1)));
 
-/** Resolves with the response. */
+/**
+ * Sends a command to the replica at `url`, and resolves with the frame of its response. Follows at most one redirect.
+ */
 async function sendCommand(
   world: CommandWorld,
   url: string,
@@ -562,10 +601,11 @@ async function sendCommand(
         connection.onFrame = (frame) => {
           if (frame[0] === RESULT && frame.length > 1) return done.reject(decodeError(frame.slice(1)));
           if (frame[0] === RESULT || frame[0] === RECOVERED) return done.resolve(frame.slice());
-          // Respond to each report, or the replica would close the link as silent.
+          // Any other frame is a heartbeat of the replica. Respond to it, or the replica would close the link as
+          // silent.
           connection.send(Uint8Array.of(RESULT));
           if (command[0] !== RECOVER) return;
-          // A recovery copies all data, so only silence ends the wait.
+          // A recovery copies all data, which may take long. So each heartbeat restarts the timeout.
           timer.cancel();
           timer = startTimer();
         };

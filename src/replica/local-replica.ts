@@ -8,15 +8,20 @@ import type { Member } from "../protocol/key-value.ts";
 import type { Server } from "../server/server.ts";
 import type { NodeStatus, Recovery, RecoveryRequest } from "./status.ts";
 
-/** Plain data, so that it can be sent to another thread. */
+/**
+ * A replica's status, and what its clients need to route their calls. It is plain data, so that it can be sent to
+ * another thread.
+ */
 export interface ReplicaState extends NodeStatus {
   readonly name: string;
-  /** The id of its member, or the id under which it would join. */
+  /** The id of the replica's member, or the id under which the replica would join. */
   readonly id: MemberId;
   readonly clusterId: ClusterId | undefined;
   /** The revision at which the cluster's last recovery began. Absent or 0 if there was none. */
   readonly recoveryRevision?: number | undefined;
-  /** See `ReplicaFacts.isSuperseded`. */
+  /**
+   * A later generation may serve, so this replica's clients must not use the old one. See `ReplicaFacts.isSuperseded`.
+   */
   readonly isSuperseded?: boolean | undefined;
   readonly leader: MemberId | undefined;
   readonly members: readonly Member[];
@@ -26,9 +31,9 @@ export interface ReplicaState extends NodeStatus {
   readonly clientUrl: string | undefined;
   /** The loopback address at which a member without a peer port serves the other processes of its directory. */
   readonly localUrl?: string | undefined;
-  /** After `handover`: the cluster does not need this replica any more, or the time is up. */
+  /** True when `handover()` may resolve: the cluster does not need this replica any more, or the time is up. */
   readonly isHandedOver?: boolean | undefined;
-  /** The replica has asked the backup target, and cannot go on by itself now. */
+  /** The replica has read the backup target, or has failed to, and cannot make progress by itself now. */
   readonly isBlocked?: boolean | undefined;
 }
 
@@ -45,29 +50,41 @@ export interface LocalReplica {
   readonly stopped: Promise<StoreError | undefined>;
   /** Calls `listener` after each change of `state` or `server`. Returns a function that removes it. */
   onChange(listener: () => void): () => void;
-  /** The caller vouches that no cluster exists. Throws `BAD_CONFIG` if the replica knows otherwise, and `STOPPED`. */
+  /**
+   * Bootstraps a new cluster. The caller vouches that no cluster exists. Throws `BAD_CONFIG` if the replica knows
+   * otherwise, and `STOPPED`.
+   */
   bootstrap(): Promise<void>;
   /** Implements `Node.recover`: starts the next generation after a quorum loss, or goes back in time. */
   recover(request: RecoveryRequest): Promise<Recovery>;
-  /** The metrics of its member, as Prometheus text. Undefined while no member runs. */
+  /** The metrics of the replica's member, as Prometheus text. Undefined while no member runs. */
   memberMetrics(): Promise<string | undefined>;
-  /** Begins to give the vote away. `state.isHandedOver` says when that is over. */
+  /**
+   * Begins the vote handover: asks the leader to give this replica's vote to another one. `state.isHandedOver` says
+   * when that is over.
+   */
   handover(options: CloseOptions): void;
-  /** During a shutdown: whether a function of this process runs under a lock. The cluster then goes on serving for a while. */
+  /**
+   * Tells a replica that is shutting down whether a function of this process still runs under a lock. If so, the
+   * cluster keeps serving for a while.
+   */
   setHasJobs(hasJobs: boolean): void;
-  /** Includes the handover. Idempotent. */
+  /** Hands the replica's vote over, as `handover` does, and then stops the replica. Idempotent. */
   close(options: CloseOptions): Promise<void>;
 }
 
 /**
- * A replica in the thread that runs it. It has up to two stages: it waits for a directory that another process has
- * (embed/shared-directory.ts), and it has the directory (lifecycle.ts).
+ * One stage of a replica, in the thread that runs it. A replica has up to two stages. In the first, it waits for a
+ * directory that another process holds (embed/shared-directory.ts). In the second, it holds the directory
+ * (lifecycle.ts).
  */
 export interface Stage extends LocalReplica {
   readonly server: Server | undefined;
-  /** Stops without a handover: because the process exits, or with a fatal error. */
+  /** Stops the replica without waiting for a successor: because the process exits, or with a fatal error. */
   stopNow(error?: StoreError): void;
-  /** Resolves if the replica continues in another stage. From then on, only `stopped` of this stage has a meaning. */
+  /**
+   * Resolves with the next stage, if the replica continues in one. From then on, only `stopped` of this stage is valid.
+   */
   readonly next?: Promise<Stage>;
 }
 
@@ -84,7 +101,10 @@ export class ChangeEmitter {
   }
 }
 
-/** One replica through all its stages. */
+/**
+ * Returns one replica that delegates to its current stage. A shutdown that has begun in one stage carries over to the
+ * next.
+ */
 export function throughStages(first: Stage): Stage {
   const changes = new ChangeEmitter();
   let current: Stage;
@@ -158,12 +178,16 @@ export function metricsWithoutMember(hasLeader: boolean): string {
 }
 
 function beginExit(router: Router, replica: LocalReplica, options: CloseOptions): void {
-  // First, so that the report of the shutdown already has the jobs.
+  // Tell the replica about the functions under locks first, so that its first report of the shutdown already says that
+  // it is in use.
   router.beginExit((hasJobs) => replica.setHasJobs(hasJobs));
   replica.handover(options);
 }
 
-/** Resolves when the handover is over, or the replica has stopped. */
+/**
+ * Begins the vote handover. Resolves when the cluster no longer needs the replica, the time is up, or the replica has
+ * stopped.
+ */
 export async function handOver(router: Router, replica: LocalReplica): Promise<void> {
   const over = deferred<void>();
   const check = (): void => void (replica.state.isHandedOver === true && over.resolve());
@@ -175,11 +199,12 @@ export async function handOver(router: Router, replica: LocalReplica): Promise<v
 }
 
 export async function closeReplica(router: Router, replica: LocalReplica, options: CloseOptions): Promise<void> {
-  // At once, or the leader could choose this replica as a successor while it revokes its sessions.
+  // Report the shutdown at once. Otherwise the leader could choose this replica as a successor while it revokes its
+  // sessions.
   beginExit(router, replica, options);
   const revoking = router.revokeSessions();
   if (revoking !== undefined) await revoking;
-  // Calls in flight get their responses while the server drains.
+  // Close the router after the replica, so that calls in flight get their responses while the server drains.
   await replica.close(options);
   await router.close();
 }

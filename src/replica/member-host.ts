@@ -1,4 +1,7 @@
-/** The member in a replica's directory. It is absent, loaded or running, and the states of the replica say which (state.ts). */
+/**
+ * Creates, starts and stops the member in a replica's directory. The member is absent, loaded or running, as the
+ * replica's state says (state.ts).
+ */
 
 import { Executor } from "../autopilot/executor.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Plan, type Report } from "../autopilot/report.ts";
@@ -31,16 +34,19 @@ import { directoryOf, type Opening, type Retiring, type Sealed, type Starting, t
 export type Metrics = Parameters<typeof Server.open>[2];
 
 export interface MemberHostOptions {
-  /** That of the replica, which holds the lock of the disk. */
+  /** The replica's disk, clock and log. The replica holds the lock of that disk, so the member does not take it. */
   readonly world: OwnedWorld;
-  /** The clock of the process. A member's timers end with the member. */
+  /**
+   * The clock of the process, from which each member makes its own. So a member's timers end with the member, and not
+   * with the replica.
+   */
   readonly processClock: Clock;
   readonly network: Network;
   readonly config: Config;
   readonly server: Omit<ServerOptions, "bootstrap">;
   readonly metrics: Metrics;
   readonly wake: () => void;
-  /** The member has failed with an error that also stops the replica. */
+  /** Called when the member has failed with an error that also stops the replica. */
   readonly onFailure: (error: StoreError) => void;
   readonly addressOf: (id: MemberId) => string | undefined;
   /** Whether the replica knows of a later generation. The member then serves nobody. */
@@ -56,7 +62,10 @@ interface Started {
   readonly origin: OpenedMember["origin"];
   /** When the member last had a leader, as Unix time in milliseconds. 0 if it has had none. */
   currentAt: number;
-  /** It had one at the last call of `observe`, and so until now: the loss of a leader causes a call. */
+  /**
+   * The member had a leader at the last call of `observe`. So it has had one until now, because the loss of a leader
+   * causes a call.
+   */
   wasCurrent: boolean;
   lastPlan: RunningMember["plan"];
   /** Set once the member has failed, and released its files. */
@@ -67,7 +76,10 @@ type Hosted = { readonly kind: "absent" } | { readonly kind: "loaded"; readonly 
 
 export class MemberHost {
   readonly fullDisk: FullDisk;
-  /** The autopilot may add or remove this replica during a descriptor shortage. */
+  /**
+   * Retries file operations while the process has no free file descriptors. The autopilot may add or remove this
+   * replica during such a shortage.
+   */
   readonly retry: DescriptorRetry;
   readonly #options: MemberHostOptions;
   readonly #world: OwnedWorld;
@@ -88,7 +100,8 @@ export class MemberHost {
     };
     this.fullDisk = new FullDisk(this.#world, options.wake);
     this.retry = new DescriptorRetry(world.clock, world.log);
-    // The directory exists, so this option bootstraps nothing. Only a listed name is tied to its directory.
+    // This option bootstraps nothing, because the member's directory always exists by now. With `hasJoined`, the
+    // member's name must match its directory. That is required only with a fixed list.
     const bootstrap = { kind: "alone", hasJoined: config.policy.listed !== undefined } as const;
     this.#serverOptions = { ...options.server, advertisePeerUrl: config.peerUrl, bootstrap };
   }
@@ -102,7 +115,7 @@ export class MemberHost {
     return this.#hosted.kind === "running" && this.#hosted.executor.isIdle;
   }
 
-  /** What a founder can take its data from. */
+  /** The data in this replica, from which it could found a generation. Undefined if no member is loaded or runs. */
   get data(): OwnData | undefined {
     const hosted = this.#hosted;
     if (hosted.kind === "loaded") return { kind: "sealed", machine: hosted.opened.machine };
@@ -116,7 +129,10 @@ export class MemberHost {
       : fail("lifecycle", `the member is ${this.#hosted.kind}`);
   }
 
-  /** The work of the state "opening". */
+  /**
+   * Does the work of the state "opening": creates or finds the member in the directory, and loads its data. Returns the
+   * next state.
+   */
   async open({ id, cluster, isFounder, source }: Opening): Promise<Starting | Sealed> {
     const { config } = this.#options;
     const world = this.#world;
@@ -167,10 +183,11 @@ export class MemberHost {
     }
     const { dir, machine } = this.#loaded;
     const { memberId, clusterId: peerId } = dir.identity;
-    // A member that has just been created gets its cluster from the log.
+    // A member that has just been created does not know its cluster until it applies the log. So use the replica's.
     const known = identityOf(machine, peerId) ?? (cluster?.peerId === peerId ? cluster : undefined);
     if (!machine.generation.isSealed) {
-      // The claim is won or lost. A later copy of the directory must not take it for its own.
+      // The contest for the marker is over, so delete the stored claims. Otherwise a later copy of this directory could
+      // take the marker for its own.
       if (source.kind !== "disk") await this.retry.run(() => removeClaim(disk));
       return { kind: "starting", id: memberId, cluster: known, isFounder, isRestart: source.kind === "disk" };
     }
@@ -196,7 +213,7 @@ export class MemberHost {
       if (this.isIdleLeader) wake();
     };
     const onFailure = (error: StoreError): void => {
-      // A removed replica goes on as a spare.
+      // A removal from the cluster does not stop the replica, which goes on as a spare.
       if (error.code !== "MEMBER_REMOVED") this.#options.onFailure(error);
       wake();
     };
@@ -234,13 +251,17 @@ export class MemberHost {
     });
   }
 
-  /** Describes the running member. If it leads, this also lets the autopilot take its next step. */
+  /**
+   * Returns what the replica's decisions need to know about the running member. If the member leads, this also runs the
+   * next step of the autopilot.
+   */
   observe(self: Self, reports: readonly Report[]): RunningMember {
     const started = this.#hosted.kind === "running" ? this.#hosted : fail("lifecycle", "no member runs");
     const { server, executor, origin, error } = started;
     const { id, raftHost, clientUrl, localUrl } = server;
     const { leader } = raftHost.soft;
-    // A candidate whose disk hangs sends no vote requests. Its term must not hide the leader that the others still have.
+    // Without a leader, report only the persisted term. A candidate whose disk hangs has a higher term, but sends no
+    // vote requests. That term must not hide the leader that the other members still have.
     const term = leader === undefined ? raftHost.status().persistedTerm : raftHost.soft.term;
     const { number: generation, isSealed } = raftHost.machine.generation;
     const cluster = identityOf(raftHost.machine, server.peerClusterId);
@@ -262,7 +283,8 @@ export class MemberHost {
         transfers,
       );
     }
-    // The others see only the newest report. Without the plan that releases them, they would elect a leader first.
+    // A sealed leader that stops keeps reporting its last plan, which lets the other replicas stop. They see only the
+    // newest report, and without the plan they would first elect a leader.
     if (isSealed && self.state.kind === "stopping") plan ??= started.lastPlan;
     started.lastPlan = plan;
     let phase: RunningMember["phase"] = raftHost.isRunning ? "running" : "closing";
@@ -301,12 +323,12 @@ export class MemberHost {
     };
   }
 
-  /** Passes the leader's plan on, in case that this member is the next leader. */
+  /** Gives the leader's plan to this member's executor, which needs it if this member becomes the next leader. */
   follow(plan: Plan): void {
     if (this.#hosted.kind === "running") this.#hosted.executor.follow(plan);
   }
 
-  /** The work of the state "retiring". */
+  /** Does the work of the state "retiring": stops the member, and moves its data aside. */
   async retire({ id, cluster, why }: Retiring): Promise<void> {
     const { disk, log } = this.#world;
     const { server } = this;
@@ -323,10 +345,13 @@ export class MemberHost {
     await retireData(disk, cluster, identityOf(machine, peerClusterId), this.retry);
   }
 
-  /** Closes the member for the state "stopping". Returns the member's own error, or else `BACKUP_INCOMPLETE`. */
+  /**
+   * Closes the member for the state "stopping". Returns the member's own error, or `BACKUP_INCOMPLETE` if it led last
+   * and some writes are in no backup, or else undefined.
+   */
   async stop({ error, transferLeadership, isLast }: Stopping): Promise<StoreError | undefined> {
     const backups = this.server?.backups;
-    // The close may transfer the leadership.
+    // Check before the close whether this member has led last, because the close may transfer the leadership.
     const answersForBackup = isLast && backups?.hasLedLast === true;
     if (error !== undefined) this.server?.fail(error);
     const failure = await this.#close(transferLeadership);
@@ -335,18 +360,20 @@ export class MemberHost {
     return why === undefined ? undefined : backupIncomplete("the leader", why);
   }
 
-  /** Returns the error with which the member has stopped, if any. */
+  /** Closes the loaded or running member. Returns the error with which the member has stopped, if any. */
   async #close(transferLeadership: boolean): Promise<StoreError | undefined> {
     const hosted = this.#hosted;
     if (hosted.kind === "loaded") await hosted.opened.dir.close();
     if (hosted.kind === "running") await hosted.server.close({ transferLeadership });
     await this.fullDisk.working;
-    // A running member stays visible: the state "stopping" still reports it.
+    // Keep a member that has run in `#hosted`, because the replica still reports it in the state "stopping".
     if (hosted.kind === "loaded") this.#hosted = { kind: "absent" };
     return hosted.kind === "running" ? hosted.server.stopped : undefined;
   }
 
-  /** A graceful close would wait for the calls in flight, which get no response any more. */
+  /**
+   * Stops the member at once. A graceful close would wait for the calls in flight, which can no longer get a response.
+   */
   async #discard(): Promise<void> {
     this.server?.fail(new StoreError("MEMBER_REMOVED"));
     await this.#close(false);
@@ -366,7 +393,7 @@ function identityOf({ clusterId: id, generation }: StateMachine, peerId: Cluster
   return { id, peerId, generation: generation.number, recoveryRevision: generation.recoveryRevision };
 }
 
-/** With the autopilot, a removal is routine. */
+/** Wraps a logger so that it logs `MEMBER_REMOVED` at the level info. With the autopilot, a removal is routine. */
 function withoutRemovalError(log: Logger): Logger {
   const at =
     (level: keyof Logger): Logger["warn"] =>

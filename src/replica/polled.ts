@@ -6,18 +6,24 @@ import type { Random } from "../platform/random.ts";
 import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
 
 const DISCOVERY_TIMEOUT_MS = 10_000;
-/** A replica dials at most this many of the discovered addresses. Any replica that it reaches names the members. */
+/**
+ * A replica dials at most this many of the discovered addresses. That is enough, because any replica that it reaches
+ * tells it the members.
+ */
 const DISCOVERED_MAX = 32;
 
 export interface HookWorld {
   readonly clock: Clock;
   readonly random: Random;
   readonly log: Logger;
-  /** A call has ended. */
+  /** Called when a call of the polled function has ended. */
   readonly onChange: () => void;
 }
 
-/** Keeps the last result of a function. One call runs at a time, unless it times out. A late result still counts. */
+/**
+ * Calls a function on request, and keeps its last result. One call runs at a time, unless it times out. The result of a
+ * call that has timed out is still used.
+ */
 export class Polled<A, T> {
   readonly #world: HookWorld;
   readonly #what: string;
@@ -27,14 +33,14 @@ export class Polled<A, T> {
   #isCalling = false;
   #isClosed = false;
   #calls = 0;
-  /** The number of the call that has returned `value`. */
+  /** The number of the call that has returned `value`. The late result of an older call does not replace it. */
   #valueCall = 0;
-  /** The last result. It stays after a failure. */
+  /** The result of the last call that has succeeded. A later failure does not clear it. */
   value: T | undefined;
-  /** Set if the last call has failed. */
+  /** The error message of the last call. Undefined if that call has succeeded. */
   failure: string | undefined;
 
-  /** Without `timeoutMs`, the function must end a call that hangs. */
+  /** `what` names the function in the log. Without `timeoutMs`, the function itself must end a call that hangs. */
   constructor(world: HookWorld, what: string, call: (argument: A) => Promise<T>, timeoutMs?: number) {
     this.#timeoutMs = timeoutMs;
     this.#world = world;
@@ -46,12 +52,12 @@ export class Polled<A, T> {
     return this.#endedAt > -Infinity;
   }
 
-  /** When the next call is due. Infinity during a call, because its end is reported. */
+  /** When the next call is due. Infinity while a call runs, because `onChange` reports its end. */
   dueAt(intervalMs: number): number {
     return this.#isCalling ? Infinity : this.#endedAt + intervalMs;
   }
 
-  /** From now on, a failure is expected. */
+  /** Ignores the errors of calls from now on: the owner is closing, so they are expected. */
   close(): void {
     this.#isClosed = true;
   }

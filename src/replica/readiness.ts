@@ -13,19 +13,25 @@ import type { Role } from "./status.ts";
 
 export interface Readiness {
   readonly cluster: ClusterIdentity | undefined;
-  /** The leader has once said that this replica has all the data that it should have. */
+  /**
+   * The replica has finished joining its cluster: it has voted, or the leader has said that it has all the data that it
+   * should have. This stays true within a generation.
+   */
   readonly hasSettled: boolean;
-  /** A new cluster serves no clients yet. */
+  /** The cluster is new, and makes clients wait until it has its voters. */
   readonly holdsClients: boolean;
-  /** The calls of this process should use its member. */
+  /** The clients in this process should send their calls to the replica's own member, instead of other voters. */
   readonly usesMember: boolean;
-  /** A replica that is not ready for this long logs the reason. */
+  /** If the replica is not ready for this long, it logs the reason. */
   readonly warnAfterMs: number;
   readonly state: ReplicaState;
 }
 
 export const WARN_AFTER_MS = 5_000;
-/** A healthy start may take a while to copy the data. */
+/**
+ * How long a replica may be not ready without a warning, if it only waits for a copy of the data. That takes a while in
+ * a healthy start too.
+ */
 const WARN_AFTER_COPYING_MS = 20_000;
 
 /** The state of a replica that knows no cluster. */
@@ -53,13 +59,15 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const member = directory.kind === "running" && !directory.isRemoved ? facts.member : undefined;
   const running = member?.phase === "running" ? member : undefined;
   const votes = member !== undefined && isVoter(member.conf, id);
-  // If a replica whose copy has failed were ready as a spare, a deploy could replace all members by such spares.
+  // A spare whose copy of the data has failed does not become ready. Otherwise a deploy could replace all members by
+  // such spares.
   const maySettle = facts.failedCopy === undefined || member !== undefined;
-  // Until a swap is complete, the cluster needs the quorum of the old voters. So a deploy must not stop the next one yet.
+  // A new voter is ready only when its swap is complete. Until then, the cluster needs the quorum of the old voters, so
+  // a deploy must not stop the next one.
   const isTakingOver = votes && isJoint(member.conf) && !member.conf.votersOutgoing.includes(id);
   const hasSettled =
     last?.hasSettled === true || (votes && !isTakingOver) || (maySettle && plan?.settled.includes(id) === true);
-  // Between two plans of a leader, the last one counts.
+  // If the cluster has a leader whose plan has not arrived yet, keep what the last plan said.
   const isHeld = plan === undefined ? view?.leader !== undefined && last?.holdsClients === true : plan.isForming;
   const holdsClients = isHeld || isGathering(facts);
 
@@ -112,17 +120,18 @@ function roleOf(
   const directory = directoryOf(state);
   if (directory.kind === "opening" || directory.kind === "starting" || directory.kind === "sealed") return "joining";
   if (directory.kind !== "running" || directory.isRemoved) return cluster === undefined ? "waiting" : "spare";
-  // A member that stops keeps its role, because it keeps its data.
+  // A member that is stopping keeps its last role, because it keeps its data.
   const role = before?.id === id ? before.role : undefined;
   if (votes || role === "voter") return "voter";
   return role === "standby" || (member?.cluster !== undefined && plan?.settled.includes(id)) ? "standby" : "joining";
 }
 
-/** Why the replica is not ready, unless it only waits for a copy of the data. */
+/** Why the replica is not ready. Undefined if it is ready, or only waits for a copy of the data. */
 function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | undefined): string | undefined {
   const { state, exit, id, cluster, member, view, plan, claimFailure, isOver } = facts;
   if (exit?.kind === "close") return "closing";
-  // A cluster that goes back serves until its seal.
+  // A founder is not ready. The exception is a leader that goes back in time (`recover --to`), whose cluster serves
+  // until the seal.
   if (state.kind === "claiming" && (state.founding.kind !== "going back" || isOver))
     return foundingReason(state.founding.generation);
   if (state.kind === "opening" && state.isFounder) return foundingReason(cluster?.generation ?? 1);
@@ -139,7 +148,10 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   return undefined;
 }
 
-/** Why a replica without a problem is not ready yet. */
+/**
+ * Why a healthy replica is not ready yet: it is still joining, or its new cluster is adding voters. Undefined if it is
+ * ready.
+ */
 function copyingReason(
   hasSettled: boolean,
   holdsClients: boolean,
@@ -149,14 +161,17 @@ function copyingReason(
   return hasSettled && (voter === undefined || voter.cluster !== undefined) ? undefined : "joining the cluster";
 }
 
-/** Whether the replica has asked the backup target, and cannot go on by itself now. */
+/** Whether the replica has read the backup target, or has failed to, and cannot make progress by itself now. */
 function isBlocked({ state, target, member, isOver }: ReplicaFacts): boolean {
   if (target?.hasEnded !== true) return false;
   if (state.kind === "running") return isOver || (member?.waitReason !== undefined && target.failure !== undefined);
   return state.kind === "waiting" || state.kind === "spare" || state.kind === "sealed";
 }
 
-/** Without a quorum, no leader can report that the tolerance is gone. */
+/**
+ * The autopilot's status while no leader sends a plan: the last known one. Without a quorum, the failure tolerance is
+ * set to 0 here, because no leader can report that.
+ */
 function lastStatus(status: ReplicaState["autopilot"], facts: ReplicaFacts): ReplicaState["autopilot"] {
   const { view } = facts;
   if (status === undefined || (view !== undefined && quorumLoss(view, facts) === undefined)) return status;

@@ -6,37 +6,49 @@ import { isSameAddress } from "../transport/address.ts";
 import { confirmedBy, type EmptyReplica, objectionTo, type Peer } from "./bootstrap-rules.ts";
 import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
 
-/** Milliseconds between two calls of discovery or the target, while their result is needed. */
+/** Milliseconds between two calls of discovery, or two reads of the backup target, while the replica has no leader. */
 export const SEARCH_INTERVAL_MS = 1_000;
-/** The same for a leader that looks for a second cluster. */
+/** Milliseconds between two calls of discovery on the leader, which looks for a second cluster. */
 const RECHECK_INTERVAL_MS = 10_000;
-/** The same for a leader that looks in the backup target for a later generation, and for a request to recover. */
+/**
+ * Milliseconds between two reads of the backup target on the leader, which looks for a later generation, and for a
+ * request to recover.
+ */
 export const LEADER_POLL_MS = 5_000;
-/** A replica waits this long for another one to act, and before it suggests a recovery, which replaces a cluster. */
+/**
+ * The length of one search period. A replica waits this long for another replica to act. It also waits this long before
+ * it suggests a recovery, because a recovery replaces the cluster.
+ */
 const SEARCH_PERIOD_MS = 10_000;
-/** Voters that respond, but elect no leader for this long, no longer count as a quorum. */
+/**
+ * If a quorum of the voters responds, but elects no leader for this long, `recover` no longer refuses because of that
+ * quorum.
+ */
 const ELECTION_WAIT_MS = 60_000;
 
-/** What a replica remembers of the others. */
+/** The state of a replica's search for the other replicas. It outlasts their reports. */
 export interface Search {
-  /** The last member list of this cluster. */
+  /** The cluster that `members` belongs to. `members` is its last known member list. */
   readonly cluster: ClusterIdentity | undefined;
   readonly members: readonly Member[];
-  /** The addresses that members have reported. They may be newer than the recorded ones. */
+  /** The peer address that each member has reported itself. It may be newer than the address in the member list. */
   readonly addresses: ReadonlyMap<MemberId, string>;
-  /** The other members whose last report said that they stay. */
+  /** The other members whose last report said that they are not shutting down. */
   readonly staying: ReadonlySet<MemberId>;
   /** The replica keeps a link to each of these addresses. */
   readonly urls: ReadonlySet<string>;
-  /** Discovery and each of `urls` have responded or failed once. */
+  /** Discovery and each address in `urls` have responded or failed at least once. */
   readonly isComplete: boolean;
-  /** Why the search may have missed a replica. */
+  /** Why the search may have missed a replica: discovery has failed, or an address responds but cannot be linked. */
   readonly failure: string | undefined;
-  /** When a search first succeeded, since the replica has last had a leader. */
+  /** When the search was first complete without an error, since the replica last had a leader. */
   readonly succeededAt: number | undefined;
   /** Since when a quorum of the voters responds, while no replica knows a leader. */
   readonly electingSince: number | undefined;
-  /** Why replicas that were seen earlier forbid a bootstrap. It still counts when they are gone. */
+  /**
+   * Says which replica was seen earlier with a cluster, which forbids a bootstrap. It still counts when that replica is
+   * gone.
+   */
   readonly earlierObjection: string | undefined;
 }
 
@@ -53,7 +65,10 @@ export const NO_SEARCH: Search = {
   earlierObjection: undefined,
 };
 
-/** Keeps links to all members. Without a leader, and as the leader, also to all that discovery finds. */
+/**
+ * Updates the search from the newest facts. A replica dials all members. The leader, and a replica without a leader,
+ * also dial all addresses that discovery finds.
+ */
 export function nextSearch(last: Search, facts: ReplicaFacts): Search {
   const { config, cluster, peers, view, member, reports, found, tried, discovery, target, problem } = facts;
   const members = view?.members ?? member?.members ?? (isSameCluster(cluster, last.cluster) ? last.members : []);
@@ -78,7 +93,8 @@ export function nextSearch(last: Search, facts: ReplicaFacts): Search {
   const isComplete = discovery?.hasEnded !== false && [...urls].every((url) => tried.has(url));
   const failure =
     problem ?? (discovery?.failure === undefined ? undefined : `discovery has failed: ${discovery.failure}`);
-  // An empty replica cannot bootstrap while the target is down, so that time does not count either.
+  // An empty replica cannot bootstrap before it has read the backup target. So its search does not count as successful
+  // until then.
   const needsTarget = cluster === undefined && target !== undefined && target.value === undefined;
   let { succeededAt, earlierObjection } = last;
   if (view?.leader !== undefined && !facts.isOver) succeededAt = undefined;
@@ -107,7 +123,10 @@ function isElecting(facts: ReplicaFacts): boolean {
   return views.some((view) => quorumLoss(view, facts) === undefined);
 }
 
-/** Only the time with a quorum counts: after a long partition, the voters must first get their chance. */
+/**
+ * Whether a quorum of the voters has responded for a minute without electing a leader. Time without a quorum does not
+ * count: after a long partition, the voters must first get their chance.
+ */
 export function failsToElect({ electingSince }: Search, { now }: ReplicaFacts): boolean {
   return electingSince !== undefined && now - electingSince >= ELECTION_WAIT_MS;
 }
@@ -117,7 +136,10 @@ export function urlsOf({ id, peerUrls }: Member, addresses: Search["addresses"])
   return reported === undefined ? peerUrls : [reported];
 }
 
-/** How many times the replica has searched for `SEARCH_PERIOD_MS` in vain. 0 while the search fails. */
+/**
+ * For how many whole periods of ten seconds the replica has searched without finding a leader. 0 while the search is
+ * incomplete, or fails.
+ */
 export function periodsSearched({ isComplete, failure, succeededAt }: Search, { now }: ReplicaFacts): number {
   return isComplete && failure === undefined && succeededAt !== undefined
     ? Math.floor((now - succeededAt) / SEARCH_PERIOD_MS)
@@ -128,20 +150,30 @@ export const hasPlan = ({ plan, isOver }: ReplicaFacts): boolean => plan !== und
 export const isLeader = ({ member, view, isOver }: ReplicaFacts): boolean =>
   member !== undefined && view?.leader === member.id && !isOver;
 
-/** The replica's cluster, if its data is known to exist: in the replica's own member, or with a leader. */
+/**
+ * The replica's cluster, if its data is known to exist: in the replica's own member, or on a leader. Undefined
+ * otherwise.
+ */
 export const liveClusterOf = (facts: ReplicaFacts): ClusterIdentity | undefined =>
   facts.member?.cluster ?? (hasPlan(facts) ? facts.cluster : undefined);
 
-/** Undefined if the replica needs no discovery now. */
+/**
+ * Milliseconds between two calls of discovery. Undefined if the replica needs no discovery now, because it follows a
+ * leader.
+ */
 export function discoveryIntervalMs(facts: ReplicaFacts): number | undefined {
   if (isLeader(facts)) return RECHECK_INTERVAL_MS;
   return hasPlan(facts) ? undefined : SEARCH_INTERVAL_MS;
 }
 
-/** How often to read the backup target, and whether its backups are needed too. Undefined if the replica need not read it. */
+/**
+ * How often to read the backup target, and whether to list its backups as well as its markers. Undefined if the replica
+ * need not read the target.
+ */
 export function targetCall(facts: ReplicaFacts): { readonly lists: boolean; readonly intervalMs: number } | undefined {
   if (!hasPlan(facts)) return { lists: true, intervalMs: SEARCH_INTERVAL_MS };
-  // A superseded leader has no plan, so the others then look too.
+  // Followers need not read the target. If the leader finds that it is superseded, it sends no more plans, and they
+  // begin to read.
   return isLeader(facts) ? { lists: false, intervalMs: LEADER_POLL_MS } : undefined;
 }
 
@@ -161,7 +193,7 @@ export function startupOf(facts: ReplicaFacts, search: Search): [EmptyReplica, r
   return [self, reports.map((report) => ({ ...report, hasOnlyDialledIn: !found.has(report.instance) }))];
 }
 
-/** What this replica tells the others. */
+/** The report that this replica sends to the other replicas. */
 export function reportOf(facts: ReplicaFacts, search: Search): Report {
   const { state, exit, peers, ownView } = facts;
   const isEmpty =

@@ -3,7 +3,7 @@ import type { Router } from "../client/router.ts";
 import type { Server } from "../server/server.ts";
 import type { LocalReplica } from "./local-replica.ts";
 
-/** The parts of a `Node`. */
+/** The parts from which `Node.open` builds a `Node` in a simulation. */
 export interface SimulatedNode {
   readonly replica: LocalReplica;
   readonly router: Router;

@@ -24,48 +24,74 @@ interface Identity {
   readonly cluster: ClusterIdentity | undefined;
 }
 
-/** The directory is empty, and has never belonged to a cluster. */
+/**
+ * The state of a replica whose directory is empty, and has never belonged to a cluster. The replica looks for a
+ * cluster.
+ */
 export interface Waiting extends Identity {
   readonly kind: "waiting";
   readonly cluster: undefined;
 }
 
-/** The directory is empty. The replica waits until the leader adds its id. */
+/**
+ * The state of a replica that knows its cluster, but has no data. It waits until the leader adds its id as a learner.
+ */
 export interface Spare extends Identity {
   readonly kind: "spare";
   readonly cluster: ClusterIdentity;
 }
 
-/** A member runs: a learner or a voter. `cluster` is undefined only for a member that was not created by a replica. */
+/**
+ * The state of a replica in which a member runs: a learner or a voter. `cluster` is undefined only for a member that
+ * was not created by a replica.
+ */
 export interface Running extends Identity {
   readonly kind: "running";
-  /** It was removed, but the others may need it until a quorum has persisted that (M17). */
+  /**
+   * The member was removed from the cluster. It keeps running, because the others may need it until a quorum has
+   * persisted the removal (M17).
+   */
   readonly isRemoved: boolean;
-  /** Set for a founder, until the cluster has grown. */
+  /**
+   * Set on the founder of a generation, until the cluster has grown to its number of voters, or ten seconds have
+   * passed.
+   */
   readonly forming: Forming | undefined;
 }
 
 /** The first seconds of a generation, in which its founder adds the other voters without a stabilization time. */
 interface Forming {
   readonly since: number;
-  /** The other voters are at hand. So clients wait for them, and no write has only one copy. */
+  /**
+   * Clients must wait until the other voters are added, so that no write has only one copy. Set if those voters are
+   * expected soon.
+   */
   readonly holdsClients: boolean;
 }
 
-/** The directory has the sealed state of `cluster`. It is open and verified, but no member runs. */
+/**
+ * The state of a replica whose directory has the sealed data of `cluster`. The data is loaded and verified, but no
+ * member runs.
+ */
 export interface Sealed extends Identity {
   readonly kind: "sealed";
   readonly cluster: ClusterIdentity;
   readonly position: Position;
   readonly stateHash: string;
-  /** The members at the seal. */
+  /** The cluster's members at the time of the seal. */
   readonly members: readonly Member[];
-  /** The `time` of the marker that the leader saw at the seal. Only the target with that marker may choose the next founder. 0 if any may. */
+  /**
+   * The `time` of the generation's marker, as the leader saw it at the seal. Only a backup target with that marker may
+   * choose the next founder. 0 if any target may.
+   */
   readonly markerTime: number;
   readonly hasUsedTarget: boolean;
 }
 
-/** Another replica has founded `cluster` from the same sealed state. This one is a spare of it that needs no snapshot. */
+/**
+ * The state of a replica with sealed data, after another replica has founded `cluster` from the same data. This replica
+ * is a spare of `cluster` that needs no snapshot.
+ */
 export interface Rejoining extends Identity {
   readonly kind: "rejoining";
   readonly cluster: ClusterIdentity;
@@ -75,37 +101,45 @@ export interface Rejoining extends Identity {
 
 export type Resting = Waiting | Spare | Running | Sealed | Rejoining;
 
-/** Records the cluster in the empty directory, so that it never bootstraps another one. */
+/**
+ * The state in which a replica records `cluster` in its empty directory, so that it never bootstraps another cluster.
+ */
 interface Adopting extends Identity {
   readonly kind: "adopting";
   readonly cluster: ClusterIdentity;
 }
 
-/** Prepares the first member of a generation, and claims its marker. If that fails, the replica returns to `from`. */
+/**
+ * The state in which a replica prepares the first member of a generation, and tries to create the generation's marker
+ * in the backup target. If that fails, the replica returns to `from`.
+ */
 export interface Claiming {
   readonly kind: "claiming";
   readonly founding: Founding;
   readonly from: Waiting | Spare | Running | Sealed;
 }
 
-/** Puts a member into the directory, and loads its state. */
+/** The state in which a replica creates or finds a member in its directory, and loads the member's data. */
 export interface Opening extends Identity {
   readonly kind: "opening";
   /** This replica has just bootstrapped or founded `cluster`. */
   readonly isFounder: boolean;
   readonly source: /** The member is there already. If it runs, it is closed first. */
     | { readonly kind: "disk" }
-    /** The only member of a cluster without a backup target. */
+    /** The member is created as the only member of a new cluster that has no backup target. */
     | { readonly kind: "bootstrap" }
-    /** An empty learner with the id `id`, which gets a snapshot. */
+    /** The member is created as an empty learner, which then gets a snapshot from the leader. */
     | { readonly kind: "join"; readonly members: readonly Member[] }
-    /** The copy that the founder has prepared replaces what the directory has. */
+    /** The member is the copy that this replica has prepared as a founder. It replaces what the directory has. */
     | { readonly kind: "copy"; readonly preloaded?: Preloaded | undefined }
-    /** The sealed state becomes that of the member `id`. */
+    /** The sealed data in the directory becomes the data of a new member, without a copy. */
     | { readonly kind: "in place"; readonly origin: Origin };
 }
 
-/** Asks the backup target for a later generation, and starts the loaded member. */
+/**
+ * The state in which a replica starts its loaded member. First, it waits briefly to see whether the backup target has a
+ * later generation.
+ */
 export interface Starting extends Identity {
   readonly kind: "starting";
   readonly isFounder: boolean;
@@ -113,22 +147,26 @@ export interface Starting extends Identity {
   readonly isRestart: boolean;
 }
 
-/** Stops a member that the cluster never needs again, and moves its data aside. */
+/**
+ * The state in which a replica stops a member that the cluster never needs again, and moves the member's data aside.
+ */
 export interface Retiring extends Identity {
   readonly kind: "retiring";
   readonly cluster: ClusterIdentity;
   readonly why: string;
 }
 
-/** Closes the member and the directory. */
+/** The state in which a replica closes its member and its directory, and then stops. */
 export interface Stopping {
   readonly kind: "stopping";
   readonly from: State;
   readonly error: StoreError | undefined;
   readonly transferLeadership: boolean;
-  /** The time is up, although the cluster still needs the member. */
+  /** The replica stops because `closeTimeoutMs` is over, although the cluster still needs its member. */
   readonly isOverdue: boolean;
-  /** No replica goes on with the data. So writes that are in no backup are an error. */
+  /**
+   * No other replica goes on with the data. So the stop fails with `BACKUP_INCOMPLETE` if some writes are in no backup.
+   */
   readonly isLast: boolean;
 }
 
@@ -140,7 +178,10 @@ interface Stopped {
 export type Working = Adopting | Claiming | Opening | Starting | Retiring | Stopping;
 export type State = Resting | Working | Stopped;
 
-/** Besides these, a replica may stop in each state. */
+/**
+ * The states to which a replica may go from each state. Besides these, it may go to "stopping" unless it is stopping or
+ * has stopped.
+ */
 const TRANSITIONS: Readonly<Record<State["kind"], readonly State["kind"][]>> = {
   waiting: ["adopting", "claiming", "opening"],
   adopting: ["spare"],
@@ -160,12 +201,15 @@ export function isResting(state: State): state is Resting {
   return ["waiting", "spare", "running", "sealed", "rejoining"].includes(state.kind);
 }
 
-/** Whether the replica joins a cluster, or leaves one. It then has no data that the cluster needs. */
+/** Whether the replica is joining a cluster, or is leaving one. It then has no data that the cluster needs. */
 export function isChangingRole(state: State): boolean {
   return state.kind === "opening" ? state.source.kind === "join" : ["adopting", "retiring"].includes(state.kind);
 }
 
-/** The state that says what the directory holds. A claim and a stop do not change that. */
+/**
+ * The state that describes what the directory holds. For "claiming", "stopping" and "stopped", that is the state that
+ * the replica came from.
+ */
 export function directoryOf(state: State): Exclude<State, { readonly from: unknown }> {
   return "from" in state ? directoryOf(state.from) : state;
 }
@@ -185,7 +229,8 @@ export function assertTransition(from: State, to: State): void {
   if (from.kind === "claiming" && isResting(to)) check(to === from.from, "a lost claim has changed the replica");
   if (to.kind === "claiming") check(to.from === from, "the claim is of another state");
   const [before, after] = [directoryOf(from), directoryOf(to)];
-  // Until the state is loaded, the cluster is only that of the file in the directory.
+  // Skip these checks after "opening": until the data is loaded, `cluster` is only what a file in the directory says,
+  // and the data may say otherwise.
   if (before.cluster !== undefined && before.kind !== "opening") {
     check(after.cluster?.id === before.cluster.id, "the replica has changed its cluster");
     const goesBack = after.cluster!.generation < before.cluster.generation;

@@ -48,19 +48,25 @@ export interface RecoverOptions {
   readonly lockDelayMs?: number | undefined;
 }
 
-/** A call of `recover` as plain data, on its way to the replica that carries it out. */
+/** A call of `recover` as plain data, so that it can be sent to the replica that carries it out. */
 export interface RecoveryRequest extends RecoverOptions {
   /** The moment to go back to. See `parseMoment`. */
   readonly to?: string | undefined;
-  /** Another replica has got the call, and has found the newest state here. */
+  /** Another replica has got the call first, and has forwarded it because the receiver has the newest state. */
   readonly isForwarded?: boolean | undefined;
-  /** The call is void unless this is still the newest generation in the backup target. */
+  /**
+   * The generation that the caller wants to replace. The call is void unless this is still the newest generation in the
+   * backup target.
+   */
   readonly generation?: number | undefined;
-  /** A live leader has had the time to answer in the backup target. */
+  /** The request has already waited in the backup target for long enough that a live leader would have responded. */
   readonly hasAskedLeader?: boolean | undefined;
 }
 
-/** The lock delay is a lease. With a longer TTL, the first entry of the generation would fail. */
+/**
+ * The schema of `lockDelayMs`. The delay is the TTL of a lease, so above the maximum TTL, the first entry of the
+ * generation would fail.
+ */
 const LOCK_DELAY = schema<number>(
   `an integer from 0 to ${1_000 * TTL_MAX}`,
   (ms) => count.validate(ms) === undefined && Number(ms) <= 1_000 * TTL_MAX,

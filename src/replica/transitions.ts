@@ -1,4 +1,6 @@
-/** When a resting replica leaves its state (state.ts), as pure functions. There is one for each state. */
+/**
+ * Decides when a resting replica leaves its state (state.ts), as pure functions. Each resting state has one function.
+ */
 import { mayVote } from "../autopilot/decide.ts";
 import { type ClusterIdentity, type ClusterView, isSameCluster, type Report } from "../autopilot/report.ts";
 import { isEmpty } from "../backup/catalog.ts";
@@ -16,10 +18,10 @@ import { isLeader, periodsSearched, type Search, startupOf } from "./search.ts";
 import { failed, stoppingOf } from "./shutdown.ts";
 import type { Claiming, Rejoining, Resting, Running, Sealed, Spare, State, Waiting } from "./state.ts";
 
-/** The longest time of `Forming`. */
+/** How long a founder waits at most for the other voters of its new generation (`Forming`). */
 const FORMING_MS = 10_000;
 
-/** Returns `state` itself if the replica stays in it. */
+/** The next state of a resting replica. Returns `state` itself if the replica stays in it. */
 export function nextState(state: Resting, facts: ReplicaFacts, search: Search): State {
   if (state.kind === "running") return fromRunning(state, facts, search);
   const stopping = stoppingOf(facts, search);
@@ -48,7 +50,10 @@ function fromWaiting(state: Waiting, facts: ReplicaFacts, search: Search): State
   return search.isComplete && !seesOtherCluster ? continueAfterSeal(state, facts, search) : state;
 }
 
-/** The first step of a new, empty cluster. With a target, its first generation is founded like any other. */
+/**
+ * The state in which a replica begins a new, empty cluster. With a backup target, it must first win the marker, as for
+ * any other generation.
+ */
 export function bootstrapping(from: Waiting, { config, target }: ReplicaFacts): State {
   const founding = { kind: "bootstrap", id: config.candidate, generation: 1, source: undefined } as const;
   if (target !== undefined) return { kind: "claiming", from, founding };
@@ -79,7 +84,8 @@ function fromRunning(state: Running, facts: ReplicaFacts, search: Search): State
       : failed(state, member.error);
   }
   if (member.position.isSealed) {
-    // Replicas that close keep their members until the leader has uploaded the seal.
+    // After a seal, the replica closes its member, and loads the sealed data for the next generation. But a replica
+    // that is shutting down keeps its member until the leader has uploaded the seal.
     const goesOn = successor !== undefined || (facts.isInUse === true && !member.isUploadingSeal);
     const isDone = exit === undefined || (exit.kind === "handover" && goesOn);
     if (isDone) return { kind: "opening", id, cluster, isFounder: false, source: { kind: "disk" } };
@@ -88,7 +94,8 @@ function fromRunning(state: Running, facts: ReplicaFacts, search: Search): State
   if (successor !== undefined || hasLaterBackup(knowledgeOf(facts))) return retiring(REPLACED);
   const reporters = peers.filter((peer) => peer.view?.removed.includes(id));
   const ids = new Set(reporters.flatMap((peer) => peer.id ?? []));
-  // The voters that the member knows may all have been replaced, so use those that the reporters know.
+  // Retire once a quorum of the voters has persisted the removal. Take the voters from the reporters' views, because
+  // those that this member knows may all have been replaced.
   if (reporters.some(({ view }) => isRemovalDurable(votersOf(view!), ids))) return retiring(REMOVED);
   if (reporters.length > 0 && !state.isRemoved) return { ...state, isRemoved: true };
   if (state.forming !== undefined && isFormed(state.forming.since, member, facts))
@@ -103,7 +110,8 @@ function fromSealed(state: Sealed, facts: ReplicaFacts, search: Search): State {
   const own = { index: state.position.index, stateHash: state.stateHash };
   const origin = views.find((view) => view.origin !== undefined && fitsOrigin(view.origin, own))?.origin;
   if (origin !== undefined) return { kind: "rejoining", id: state.id, cluster: successor, origin, sealed: state };
-  // A member that has joined with a snapshot does not know the origin. So hear the leader first.
+  // No view has shown an origin that fits this replica's data. But a member that has joined with a snapshot does not
+  // know the origin. So wait for the leader's view before the data is given up.
   const hasHeardLeader = views.some(({ plan }) => plan !== undefined);
   const expectsNoLeader =
     views.some(({ position }) => position?.isSealed) || (views.length > 0 && periodsSearched(search, facts) > 0);
@@ -115,7 +123,8 @@ function fromSealed(state: Sealed, facts: ReplicaFacts, search: Search): State {
 function fromRejoining(state: Rejoining, facts: ReplicaFacts): State {
   const { id, cluster, origin } = state;
   const { config, view, plan, isOver } = facts;
-  // The founder may have died with its disk. A recovery then needs the sealed data.
+  // Return to the sealed state if no replica has the new generation's data any more. The founder may have died with its
+  // disk, and a recovery then needs the sealed data.
   if (view === undefined) return state.sealed;
   if (isOver) return { kind: "retiring", id, cluster, why: REPLACED };
   if (wasRemoved(facts)) {
@@ -131,15 +140,20 @@ function fromRejoining(state: Rejoining, facts: ReplicaFacts): State {
 const REMOVED = "this member was removed";
 const REPLACED = "the cluster has started again without this member";
 
-/** Claims the next generation if the newest one is sealed, and its state is on this disk or in the target. */
+/**
+ * Begins to found the next generation if the newest one is sealed, and its data is on this disk or in the backup
+ * target. Otherwise returns `from`.
+ */
 function continueAfterSeal(from: Claiming["from"], facts: ReplicaFacts, search: Search): State {
   const { member, isRolledBack } = facts;
   if (!mayClaim(facts) || (from.kind === "running" && member?.phase !== "running")) return from;
   const founding = successorOf(knowledgeOf(facts));
   if (founding === undefined) return from;
-  // Restored disks may have served, and only a recovery raises the tokens above theirs.
+  // Do not go on by itself from disks that may have been restored from old copies. They may have given out fencing
+  // tokens, and only a recovery raises the new tokens above those.
   if (isRolledBack || member?.mayHaveServedUnchecked === true) return from;
-  // A disk founds the generation faster than a download. But none can if this replica has won the marker already.
+  // Give a replica with the data on its disk one search period to found the generation, because that is faster than a
+  // download. That replica has no chance if this one has won the marker already.
   const isDownload = founding.source?.replica === undefined && founding.won === undefined;
   const seesDisk = facts.reports.some((report) => mayRestartInPlace(report, founding.generation));
   if (isDownload && seesDisk && periodsSearched(search, facts) === 0) return from;
@@ -148,7 +162,8 @@ function continueAfterSeal(from: Claiming["from"], facts: ReplicaFacts, search: 
 
 function mayClaim(facts: ReplicaFacts): boolean {
   const { config, exit, reports, target, claimFailure } = facts;
-  // Only the marker decides who goes on. This leaves it to the leader that has sealed for that purpose.
+  // Leave the next generation to a leader that has sealed the cluster to go back in time. Otherwise this replica could
+  // win the marker first.
   if (reports.some(({ isGoingBack }) => isGoingBack)) return false;
   const hasRead = target?.value !== undefined && target.failure === undefined;
   const isWilling = exit === undefined || mustGoOn(facts);
@@ -156,27 +171,33 @@ function mayClaim(facts: ReplicaFacts): boolean {
 }
 
 /**
- * Whether a replica founds a generation after `handover()`, because no other replica would. A process that has opened a
- * sealed directory has had no time to drain its requests, and keeps all other processes from that directory.
+ * Whether a replica must found the next generation although it has called `handover()`, because no other replica would.
+ * It must if it is still in use, or if it has just opened a sealed directory: it has then had no time to drain its
+ * requests, and it keeps all other processes from that directory.
  */
 function mustGoOn({ state, exit, isInUse, reports }: ReplicaFacts): boolean {
   const isNeeded = state.kind === "sealed" || isInUse === true;
   return exit?.kind === "handover" && isNeeded && reports.every(({ shutdown }) => shutdown !== "no");
 }
 
-/** Why a replica should give its founding up, if it has not sent its claim yet. */
+/**
+ * Why a replica should cancel its founding, if it has not tried to create the marker yet. Undefined if it should go on.
+ */
 export function objectionToFounding(founding: Founding, facts: ReplicaFacts, search: Search): string | undefined {
   const { config, exit, reports, successor, isOver } = facts;
   if (exit?.kind === "close") return `${config.name} is closing`;
-  // A spare may have heard of the generation from this very founder, before that crashed.
+  // A report with this founder's own claim is no sign of a rival. A spare may have heard of the generation from this
+  // founder, before the founder crashed.
   const ownClaim = isRecovery(founding) ? undefined : founding.won;
   const hasWon = ({ cluster }: Report): boolean =>
     cluster?.id === founding.id && cluster.generation === founding.generation && cluster.peerId !== ownClaim;
   if (successor !== undefined || reports.some(hasWon)) return "another replica has started the cluster";
-  // A follower may apply the seal before the leader does.
+  // Going back in time needs the leadership until the seal. The seal may show in a follower's report before this leader
+  // has applied it.
   if (founding.kind === "going back") return isOver || isLeader(facts) ? undefined : NEW_LEADER;
   if (founding.kind !== "recovery") return undefined;
-  // A download may take minutes, and a cluster that this replica does not reach may come back meanwhile.
+  // Check again that the old cluster is down. A download may take minutes, and a cluster that this replica does not
+  // reach may come back meanwhile.
   return facts.now < uploadOverdueAt(facts) ? UPLOADS_AGAIN : objectionToRecovery(facts, search)?.why;
 }
 
@@ -202,12 +223,17 @@ function isFormed(since: number, { conf, cluster }: RunningMember, { config, now
   return cluster !== undefined && (hasGrown || now - since >= FORMING_MS);
 }
 
-/** The member list, once the leader has added this replica. */
+/**
+ * The member list from a peer's report that includes this replica. Undefined until the leader has added this replica.
+ */
 function membersWithSelf({ id, peers }: ReplicaFacts): readonly Member[] | undefined {
   return peers.find(({ view }) => view?.members.some((member) => member.id === id))?.view?.members;
 }
 
-/** The leader has added this replica, and has given up before it has joined. */
+/**
+ * Whether a peer reports this replica's id as removed. For a spare, that means that the leader has added it, and has
+ * given up before it joined.
+ */
 function wasRemoved({ id, peers }: ReplicaFacts): boolean {
   return peers.some(({ view }) => view?.removed.includes(id));
 }

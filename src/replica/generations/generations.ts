@@ -1,6 +1,7 @@
 /**
  * When a replica may found the next generation of its cluster, and from which state, as pure functions
- * (docs/internals/decisions/0053 and 0056). They work on old news. So a founder must still win the generation's marker.
+ * (docs/internals/decisions/0053 and 0056). Their input may be stale. So a founder must still win the generation's
+ * marker in the backup target.
  */
 
 import type { ClusterIdentity } from "../../autopilot/report.ts";
@@ -12,12 +13,15 @@ import type { ClusterId } from "../../base/ids.ts";
 import { revisionAbove } from "../../raft-host/data-dir/restore.ts";
 import type { Recovery } from "../status.ts";
 
-/** A copy of the data, on a replica's disk or in the target. */
+/** A copy of the data from which a generation can be founded. It is on a replica's disk, or in the backup target. */
 export interface Source {
   readonly position: Position;
-  /** Undefined for a backup. */
+  /** The replica that has the copy. Undefined if the copy is a backup. */
   readonly replica?: { readonly name: string; readonly instance: string; readonly peerUrl: string } | undefined;
-  /** Set if the rollback check has stopped the replica. See `Generation.rolledBackTo`. */
+  /**
+   * Set if the rollback check has stopped the replica, because the backups have writes that its disk has lost. See
+   * `Generation.rolledBackTo`.
+   */
   readonly rolledBackTo?: number | undefined;
 }
 
@@ -27,27 +31,36 @@ export type Founding = Bootstrap | Restart | QuorumRecovery | GoingBack;
 interface NextGeneration {
   readonly id: ClusterId;
   readonly generation: number;
-  /** Undefined for an empty cluster. A replica is always the founder itself. */
+  /**
+   * The data with which the generation begins. Undefined for an empty cluster. If the data is on a replica, that
+   * replica is the founder.
+   */
   readonly source: Source | undefined;
 }
 
-/** The first generation. */
+/** The plan for the first generation of a new, empty cluster. */
 interface Bootstrap extends NextGeneration {
   readonly kind: "bootstrap";
   readonly source: undefined;
-  /** The claim with which the replica has won the marker already. It has restarted since, or missed the response. */
+  /**
+   * Set if this replica has already won the marker, and has then restarted or missed the response. It is the peer id in
+   * that marker.
+   */
   readonly won?: ClusterId | undefined;
 }
 
-/** Goes on with a sealed state, which has all writes. */
+/** The plan for a generation that goes on after a clean stop. It begins with the sealed state, which has all writes. */
 interface Restart extends NextGeneration, Pick<Bootstrap, "won"> {
   readonly kind: "restart";
-  /** Invariant: it is the sealed state of the previous generation. Any other state may lack writes, and needs an operator. */
+  /**
+   * Invariant: the source is the sealed state of the previous generation. Any other state may lack writes, so only an
+   * operator may choose it.
+   */
   readonly source: Source;
 }
 
 /**
- * What `recover` has chosen. The source may lack writes.
+ * The plan for a generation that `recover` begins. Its source may lack acknowledged writes.
  *
  * Invariant: unless `chosen` or `rollback` is set, no survivor and no usable backup is newer than the source.
  */
@@ -59,29 +72,43 @@ export interface RecoveryPlan extends NextGeneration {
    * writes only if the wall clocks are about right: see `revisionAbove`.
    */
   readonly recovery: { readonly revision: number; readonly lockDelayMs: number };
-  /** The newest upload, if it is newer than the source, and no chain reaches it. */
+  /**
+   * The newest upload, if it is newer than the source but cannot be restored, because an earlier object is missing or
+   * corrupt.
+   */
   readonly unreachable: Position | undefined;
-  /** Set if the operator has chosen the source, with a moment. */
+  /** Set if the operator has chosen the source, with `recover --to`. */
   readonly chosen: ChosenBackup | undefined;
-  /** Set if the replicas were rolled back. */
+  /**
+   * Set if the replicas' disks were restored from old copies, so that the backups have writes that the disks have lost.
+   */
   readonly rollback: Rollback | undefined;
 }
 
-/** The replicas have a history of their own, with the revisions after `from`, and up to `to`. */
+/**
+ * Describes disks that were restored from old copies. Their revisions after `from`, and up to `to`, are a history of
+ * their own, which the backups do not have.
+ */
 interface Rollback {
   readonly generation: number;
   readonly from: number;
   readonly to: number;
 }
 
-/** Replaces a cluster that has no leader. */
+/** The plan for a recovery that replaces a cluster without a leader. */
 interface QuorumRecovery extends RecoveryPlan {
   readonly kind: "recovery";
-  /** When `recover` concluded that the cluster is down, by the monotonic clock, and what the target had then. Undefined without a target. */
+  /**
+   * When `recover` concluded that the cluster is down, by the monotonic clock, and what the backup target held then.
+   * Undefined without a target.
+   */
   readonly down: { readonly at: number; readonly contents: Contents } | undefined;
 }
 
-/** The founder leads a cluster that goes back in time. It seals that, and uploads the seal, before it claims the marker. */
+/**
+ * The plan of `recover --to` in a running cluster. The founder is that cluster's leader. It seals the cluster, and
+ * uploads the seal, before it creates the next marker.
+ */
 interface GoingBack extends RecoveryPlan {
   readonly kind: "going back";
 }
@@ -99,19 +126,26 @@ export function firstRevisionOf(founding: Founding): number {
 export interface Knowledge {
   readonly cluster: ClusterIdentity | undefined;
   readonly clusterToken: string;
-  /** Its own data, if that is sealed. */
+  /** The replica's own data, if that data is sealed. */
   readonly own?: Source | undefined;
-  /** That of its own data. See `Generation.markerTime`. */
+  /** The time of the marker that the leader saw when it sealed the replica's own data. See `Generation.markerTime`. */
   readonly markerTime?: number | undefined;
   /** Whether the cluster has used this backup target before. */
   readonly hasUsedTarget: boolean;
-  /** The random `peerId`s of the directory's last claims. With them, a founder that restarts recognises the marker that it has won. */
+  /**
+   * The random `peerId`s with which this directory has last tried to create a marker. With them, a founder that
+   * restarts recognises the marker that it has won.
+   */
   readonly claims?: readonly ClusterId[] | undefined;
-  /** Without the backups that are known to be corrupt. Undefined without a target. */
+  /** What the backup target holds, without the backups that are known to be corrupt. Undefined without a target. */
   readonly contents: Contents | undefined;
 }
 
-/** Recoveries without a target may fork a cluster. A higher generation with lower revisions would repeat fencing tokens. */
+/**
+ * Whether `a` is a later generation of the same cluster as `b`, so that `b` must stop. It must not have been recovered
+ * at a lower revision. Recoveries without a backup target may fork a cluster, and a higher generation with lower
+ * revisions would repeat fencing tokens.
+ */
 export function supersedes(a: ClusterIdentity | undefined, b: ClusterIdentity | undefined): boolean {
   return a !== undefined && a.id === b?.id && a.generation > b.generation && a.recoveryRevision >= b.recoveryRevision;
 }
@@ -120,21 +154,28 @@ function ownershipIn({ cluster, clusterToken, hasUsedTarget, contents }: Knowled
   return cluster && contents && ownershipOf({ ...cluster, clusterToken, hasUsedTarget }, contents).kind;
 }
 
-/** Whether the target names a later generation, or another founder of this one. That may serve, so this one must not. */
+/**
+ * Whether the backup target names a later generation, or another founder of the replica's generation. That other
+ * cluster may serve, so the replica's must not.
+ */
 export function isSuperseded(known: Knowledge): boolean {
   return ownershipIn(known) === "superseded";
 }
 
 /**
- * Whether a member may give up its data. A marker alone is not enough: its founder may have died, and taken its own copy
- * along. A backup alone is not enough either, because only a marker says whose it is.
+ * Whether the target has a backup of a later generation of this cluster, so that a member may give up its data. A
+ * marker alone is not enough: its founder may have died with the only copy. A backup alone is not enough either,
+ * because only a marker says which cluster it belongs to.
  */
 export function hasLaterBackup({ cluster, contents }: Knowledge): boolean {
   if (cluster === undefined || contents?.marker?.id !== cluster.id) return false;
   return contents.backups.some((each) => each.generation > cluster.generation);
 }
 
-/** The generation that this replica may found without an operator: one whose predecessor is sealed. */
+/**
+ * The plan for the generation that this replica may found without an operator: one that follows a sealed generation, or
+ * whose marker this replica has already won. Undefined if there is none.
+ */
 export function successorOf(known: Knowledge): Bootstrap | Restart | undefined {
   const { cluster, clusterToken, markerTime = 0, claims = [], contents } = known;
   if (contents === undefined || hasOtherToken(clusterToken, contents) || ownershipIn(known) === "foreign")
@@ -147,21 +188,27 @@ export function successorOf(known: Knowledge): Bootstrap | Restart | undefined {
   if (marker !== undefined && claims.includes(marker.peerId) && !hasBegun) return resumed(marker, known);
 
   if (newest === cluster?.generation && isSealedElsewhere(markerTime, marker)) return undefined;
-  // The seal of a rival founder's generation does not end the generation that the marker names.
+  // A superseded replica must not use its own sealed data. Another founder has the marker, and this seal does not end
+  // that founder's generation.
   const source = sealOf(newest, isSuperseded(known) ? undefined : known.own, contents);
-  // Without its marker, nothing shows whose the backup is.
+  // Use a sealed backup only if the target has the marker of its generation. Nothing else shows which cluster the
+  // backup belongs to.
   if (source === undefined || (source.replica === undefined && marker?.generation !== newest)) return undefined;
   return { kind: "restart", id, generation: newest + 1, source };
 }
 
-/** The founding of a marker that this replica has won, before it has restarted or missed the response. */
+/**
+ * The plan to go on with a marker that this replica has won before it restarted, or whose response it missed. Undefined
+ * if only `recover` can go on.
+ */
 function resumed(
   { id, generation, peerId: won, revision }: Marker,
   { own, contents }: Knowledge,
 ): Bootstrap | Restart | undefined {
   if (generation === 1) return { kind: "bootstrap", id, generation, source: undefined, won };
   const source = sealOf(generation - 1, own, contents!);
-  // Only a recovery raises the revision. To go on from the seal instead would repeat fencing tokens.
+  // A marker with a higher revision than the seal was created by a recovery. To go on from the seal instead would
+  // repeat fencing tokens.
   if (source === undefined || revision > source.position.revision) return undefined;
   return { kind: "restart", id, generation, source, won };
 }
@@ -173,63 +220,81 @@ function sealOf(generation: number, own: Source | undefined, { backups }: Conten
   return position && { position };
 }
 
-/** An expiry rule of the bucket does that. A later generation that has no backup yet may then serve, unseen. */
+/**
+ * Whether the backup target has uploads, but no marker. An expiry rule of the bucket can cause that. A later generation
+ * that has no backup yet may then serve without being visible in the target.
+ */
 export function hasLostMarkers(contents: Contents): boolean {
   return contents.marker === undefined && newestUpload(contents) !== undefined;
 }
 
-/** A peer id with which a process has claimed a generation. */
+/** A process's attempt to create the marker of a generation. The random `peerId` in the marker shows who has won. */
 export interface Claim {
   readonly generation: number;
   readonly peerId: ClusterId;
 }
 
 /**
- * The peer id with which a founder claims its marker. A retry keeps the `last` claim of this process. A claim of an earlier
- * process counts only if it has won, because a copy of the directory may have it too.
+ * The peer id that a founder writes into its marker. A retry keeps the `last` claim of this process. A claim of an
+ * earlier process is used again only if it has won, because a copy of the directory may have the same claim.
  */
 export function peerIdOf(founding: Founding, last: Claim | undefined, draw: () => ClusterId): ClusterId {
   if (!isRecovery(founding) && founding.won !== undefined) return founding.won;
   return last?.generation === founding.generation ? last.peerId : draw();
 }
 
-/** A request outlives its process by seconds, and so by only a few restarts. */
+/**
+ * How many claims a directory remembers. A request to create a marker outlives its process by seconds at most, and so
+ * by only a few restarts.
+ */
 const CLAIMS_MAX = 16;
 
-/** The claims to store before `peerId` is sent. The earlier ones stay, because their requests may still arrive and win. */
+/**
+ * The claims to store before the founder sends a marker with `peerId`. The earlier claims stay, because their requests
+ * may still arrive and win.
+ */
 export function withClaim(claims: readonly ClusterId[], peerId: ClusterId): readonly ClusterId[] {
   return [...claims.filter((each) => each !== peerId), peerId].slice(-CLAIMS_MAX);
 }
 
-/** Everything from which a recovery chooses. */
+/** The copies of the data from which a recovery chooses: the surviving replicas, and the backups. */
 export interface RecoverySources extends Pick<Knowledge, "contents"> {
   readonly id: ClusterId;
   /** The replicas that still have data. */
   readonly survivors: readonly Source[];
-  /** The newest generation and the highest revision that anybody has heard of, besides those of the copies. */
+  /**
+   * The newest generation and the highest revision that any replica has heard of. The survivors and backups may show
+   * higher ones.
+   */
   readonly generation: number;
   readonly revision: number;
 }
 
-/** The backup that the operator has chosen with a moment. */
+/** The backup that the operator has chosen with `recover --to`. */
 export interface ChosenBackup {
   readonly position: Position;
-  /** The moment is after this backup, the newest one, and no leader could upload the rest. */
+  /**
+   * The chosen moment is after the newest backup, and no leader could upload the rest. So writes from before the moment
+   * may be missing.
+   */
   readonly mayLackWrites: boolean;
-  /** See `History.other`. */
+  /** Set if the backup target has a second history, which this recovery discards. See `History.other`. */
   readonly other?: Position | undefined;
-  /** The generations that have gone back to the same revision before, newest first. */
+  /** The earlier runs of `recover --to` that have gone back to the same revision, newest first. */
   readonly earlierRuns: readonly EarlierRun[];
 }
 
 export interface EarlierRun {
-  /** The revision at which its generation has begun. */
+  /** The revision at which the generation of that run has begun. */
   readonly revision: number;
-  /** The newest backup of the time before. */
+  /** The revision of the newest backup from before that run. Going back to it undoes the run. */
   readonly undoRevision: number;
 }
 
-/** The plan of `recover`. All replicas that see the same survivors choose the same one. */
+/**
+ * The plan of `recover`: which copy of the data it uses, and at which revision the new generation begins. All replicas
+ * that see the same survivors choose the same copy.
+ */
 export function recoveryOf(
   sources: RecoverySources,
   wallNow: number,
@@ -240,7 +305,8 @@ export function recoveryOf(
   const ordered = survivors.toSorted((a, b) => (a.replica!.instance < b.replica!.instance ? -1 : 1));
   const all = [...ordered, ...(contents?.backups ?? []).map((position) => ({ position }))];
   const rollback = rollbackOf(survivors);
-  // Elections have raised the term of such replicas. They count only if no usable backup has even the data from before.
+  // Replicas with restored disks look newer than they are, because elections have raised their term. So prefer the
+  // backups, unless no usable backup reaches even the revision to which the disks were restored.
   const prefersBackup = rollback !== undefined && (contents?.backups[0]?.revision ?? 0) >= rollback.from;
   const isOutranked = ({ replica, position }: Source): boolean =>
     prefersBackup && replica !== undefined && position.generation === rollback.generation && !position.isSealed;
@@ -256,7 +322,10 @@ export function recoveryOf(
   return { id, generation: highest("generation") + 1, source, recovery, unreachable, chosen, rollback };
 }
 
-/** One replica with a proof is enough, because the others may not have heard of it yet. */
+/**
+ * Describes the rollback, if a survivor of the newest generation has found that the disks were restored from old
+ * copies. One such survivor is enough, because the others may not have heard of it yet.
+ */
 function rollbackOf(survivors: readonly Source[]): Rollback | undefined {
   const generation = Math.max(...survivors.map(({ position }) => position.generation));
   const newest = survivors.filter(({ position }) => position.generation === generation);
@@ -265,14 +334,18 @@ function rollbackOf(survivors: readonly Source[]): Rollback | undefined {
   return { generation, from: Math.max(...known), to: Math.max(...newest.map(({ position }) => position.revision)) };
 }
 
-/** A cluster that goes back serves until its seal. If it has reached the planned revision by then, fencing tokens would repeat. */
+/**
+ * Whether the old cluster has reached the revision at which the new generation was planned to begin. Fencing tokens
+ * would then repeat. That can happen with `recover --to`, because the old cluster serves until its seal.
+ */
 export function isOvertaken({ recovery }: RecoveryPlan, sealedRevision: number): boolean {
   return sealedRevision >= recovery.revision;
 }
 
 /**
- * The revisions that undo going back, given the newest one before it. An operator who has missed the result of the command
- * runs it again. That second run discards nothing, unless there were writes in between.
+ * The revisions that an operator can pass to `recover --to` to undo this run. `newestRevision` is the cluster's
+ * revision before the run. An operator who has missed the result of the command runs it again. That second run discards
+ * nothing, unless there were writes in between, so its result names the revision from before the first run.
  */
 export function undoOf(
   { earlierRuns }: ChosenBackup,
@@ -286,7 +359,7 @@ export function undoOf(
   return earlier.length === 0 ? { undoRevision } : { undoRevision, earlierUndoRevision: earlier.at(-1) };
 }
 
-/** The plan, for the operator. */
+/** The result of `recover` for the operator: the plan's source and first revision, and which writes may be lost. */
 export function describe(plan: RecoveryPlan): Omit<Recovery, "corrupt"> {
   const { generation, source, recovery, unreachable, chosen, rollback } = plan;
   const result = { generation, revision: recovery.revision };
@@ -311,7 +384,7 @@ export function describe(plan: RecoveryPlan): Omit<Recovery, "corrupt"> {
       `the writes that only the data directories have, among their revisions ${rollback.from + 1} to ${rollback.to}`,
     );
   }
-  // A replica's log may have more than its revision says.
+  // The loss is certain only if the source is a backup. A replica's log may have more writes than its revision says.
   if (replica === undefined && unreachable !== undefined && unreachable.revision > position.revision) {
     const revisions = `${position.revision + 1} to ${unreachable.revision}`;
     losses.push(`certainly the revisions ${revisions}, because an object in the target is missing or corrupt`);
