@@ -1,13 +1,14 @@
 /**
- * Automatic backups (docs/internals/decisions/0053 and 0057). The leader runs two tasks side by side, so that a slow
- * snapshot delays no write's backup:
+ * Automatic backups (docs/internals/decisions/0053 and 0057). A *chain* is a snapshot and the log objects after it. The
+ * leader runs two tasks side by side, so that a slow snapshot does not delay the backup of new writes:
  *
- * - Shipping uploads the new entries as a log object, and reads that back.
- * - The check lists the target. If the chain is broken, too long or too old, it uploads a snapshot. Then it deletes what
- *   has expired.
+ * - Shipping uploads the new entries as a log object, and reads that object back.
+ * - The check lists the target. If the chain is broken, too long or too old, it uploads a snapshot. Then it deletes
+ *   what has expired.
  *
- * This file decides when the tasks run, and seals. `Shipping` uploads, `Verification` knows what is good, and `Retention`
- * deletes. `LastLeader` says what is left to do without a quorum. Each of them changes only its own fields.
+ * This file decides when the tasks run, and commits the seal. `Shipping` uploads, `Verification` knows which objects
+ * are intact, and `Retention` deletes. `LastLeader` says what is left to do without a quorum. Each of them changes only
+ * its own fields.
  */
 import { type Catalog, type Contents, uploadsOf } from "../../backup/catalog.ts";
 import { CHAIN_OBJECTS_MAX, gaplessSince, isTooLong, restorable, without } from "../../backup/chain.ts";
@@ -35,24 +36,36 @@ import { Verification } from "./verification.ts";
 const SEAL_TIMEOUT_MS = 5_000;
 const RETRY_POLL_MS = 10;
 const BACKOFF_MIN_MS = 1_000;
-/** During a stop, there is no time for a longer backoff. */
+/**
+ * The wait before a failed backup task is retried after the seal. The process is stopping, and has no time for a longer
+ * backoff.
+ */
 const STOP_BACKOFF_MS = 250;
-/** A stop waits this long for retention, or as long as its own snapshot has taken. */
+/**
+ * After a stop has uploaded a sealed snapshot, it waits this long for the deletion of expired backups. If the snapshot
+ * took longer, it waits as long as that took.
+ */
 const SEAL_RETENTION_MS = 2_000;
-/** The time between two checks, unless the interval is longer, or shorter than the default. */
+/**
+ * The time between two checks of the backup target. A longer backup interval replaces it, and an interval below the
+ * default shortens it in proportion.
+ */
 const CHECK_MS = 60_000;
-/** A listing takes one request for this many objects. */
+/** How many objects one request of a listing returns. */
 const PAGE_OBJECTS = 1_000;
 
 interface BackupsOptions
   extends Pick<BackupContext, "clock" | "checksum" | "log" | "limits" | "raftHost" | "backup" | "guard"> {
-  /** Set if the member has only just begun its generation, from a sealed state. */
+  /**
+   * Set if the member has just begun its generation from a sealed state. The backups can then continue the chain of the
+   * previous generation.
+   */
   readonly origin: Origin | undefined;
 }
 
 export class Backups implements RaftHostObserver {
   readonly intervalMs: number;
-  /** Whether this member is the last leader that it knows of. */
+  /** Whether this member was the most recent leader, as far as it knows. */
   hasLedLast = false;
   readonly #options: BackupsOptions;
   readonly #catalog: Catalog;
@@ -66,12 +79,21 @@ export class Backups implements RaftHostObserver {
   #checkAt = 0;
   /** When this member last saw that a verified chain had all its writes. */
   #currentAt = 0;
-  /** As of the last listing. */
+  /**
+   * How far back the backups reach, as of the last listing: the time of the oldest backup, and of the oldest one
+   * without a gap after it.
+   */
   #reach = { oldestAt: 0, gaplessSince: 0 };
   #logged: string | undefined;
-  /** A member owns the seal once it has led a sealed cluster. It then completes the upload, even without a quorum. */
+  /**
+   * This member's part in the upload of the seal. It is "owned" once the member has led the sealed cluster: the member
+   * then completes the upload, even without a quorum. It is "checked" once a check of the target has ended after that.
+   */
   #seal: "none" | "owned" | "checked" = "none";
-  /** The calls that the seal has not ended, because it needs the snapshot among them. Another one may outlast that. */
+  /**
+   * The calls of the target that were in flight at the seal, and were left running because the seal needs the snapshot
+   * that one of them uploads. They are aborted later if they stall.
+   */
   #keptCalls: readonly AbortController[] = [];
 
   constructor(options: BackupsOptions) {
@@ -131,14 +153,15 @@ export class Backups implements RaftHostObserver {
   }
 
   onPeerConnected(isNewProcess: boolean): void {
-    // A link that flaps must not cause an upload each time.
+    // Upload the log at once only for a peer that has restarted. A connection that flaps must not cause an upload each
+    // time.
     this.#shipping.wantLogSoFar(isNewProcess ? "atOnce" : "inTime");
     this.#shipTask.update();
   }
 
   onTermApplied(): void {
     this.#lastLeader.onTermApplied();
-    // Another leader may have uploaded more.
+    // Find the end of the uploaded log again, because another leader may have uploaded more.
     if (this.#seal === "none") this.#shipping.forgetPosition();
     this.#update();
   }
@@ -153,29 +176,35 @@ export class Backups implements RaftHostObserver {
     this.#update();
   }
 
-  /** How many attempts in a row have failed. */
+  /** How many attempts of a backup task have failed in a row. */
   get failures(): number {
     return Math.max(this.#shipTask.failures, this.#checkTask.failures);
   }
 
-  /** The state hash after a recent entry. */
+  /** The state hash after the entry with this index. Undefined if the entry is no longer kept for uploads. */
   stateHashAt(index: number): string | undefined {
     return this.#shipping.stateHashAt(index);
   }
 
-  /** The memory of the entries that it keeps for uploads. */
+  /** The bytes of memory in the log entries that are kept for uploads. */
   get heldBytes(): number {
     return this.#shipping.heldBytes;
   }
 
-  /** When the target last had all that this member had applied, as Unix time in milliseconds. 0 if that is unknown. */
+  /**
+   * When the backup target last had all writes that this member had applied, as Unix time in milliseconds. 0 if that is
+   * unknown.
+   */
   currentAt(): number {
     if (this.#isResponsible && this.failures === 0 && this.#hasAllWrites)
       this.#currentAt = this.#options.clock.wallNow();
     return Math.max(this.#currentAt, this.#shipping.currentAt);
   }
 
-  /** The Unix times of the newest backup, of the oldest, and of the oldest without a gap after it. Only the leader knows them. */
+  /**
+   * The Unix times of the newest backup, of the oldest one, and of the oldest one without a gap after it. Undefined
+   * unless this member makes the backups.
+   */
   get history():
     | { readonly lastUploadAt: number; readonly oldestAt: number; readonly gaplessSince: number }
     | undefined {
@@ -184,13 +213,16 @@ export class Backups implements RaftHostObserver {
       : undefined;
   }
 
-  /** False if the target never takes a backup of this cluster. A target that is down may come back. */
+  /**
+   * Whether the backup target can take this cluster's backups. False if it belongs to another cluster or a later
+   * generation, or has an unknown format. A target that is only down counts, because it may come back.
+   */
   get hasTarget(): boolean {
     const kind = this.#options.guard.ownership?.kind;
     return kind !== "foreign" && kind !== "superseded" && this.#catalog.unknownFormat === undefined;
   }
 
-  /** Why applied writes are in no verified chain. Undefined if there are none. */
+  /** Why some applied writes are in no verified backup, as text for an error. Undefined if all of them are. */
   get whyIncomplete(): string | undefined {
     const { ownership } = this.#options.guard;
     if (ownership?.kind === "foreign") return `the backup target ${ownership.why}`;
@@ -198,7 +230,10 @@ export class Backups implements RaftHostObserver {
     return this.#logged?.replace(/^quorate: /, "") ?? "the upload has not ended in time";
   }
 
-  /** Does not wait for the interval. Call it until it returns true: then a verified chain has the writes up to `changedAt`. */
+  /**
+   * Uploads the log now, without waiting for the interval. Call this repeatedly. It returns true once a verified chain
+   * has the writes up to the log index `changedAt`.
+   */
   uploadUpTo(changedAt: number): boolean {
     if (this.#verification.hasWritesUpTo(changedAt)) return true;
     this.#shipping.skipInterval();
@@ -212,13 +247,15 @@ export class Backups implements RaftHostObserver {
 
   get #isResponsible(): boolean {
     const { soft, machine, isRunning } = this.#options.raftHost;
-    // Before its first entry, a leader's last applied entry does not show that its log is the newest.
+    // A leader makes backups only after it has applied an entry of its own term. Before that, it may not have applied
+    // all committed entries.
     return isRunning && (this.#seal !== "none" || (soft.role === "leader" && machine.applied.term === soft.term));
   }
 
   /**
-   * Commits the last entry of the generation, as the leader of this term. While the target fails, it throws instead: the
-   * next start would have to wait for the target, even with the data on its disk.
+   * Commits the seal, the last entry of the generation, if this member still leads `term`. Throws instead while the
+   * backup target fails: after a seal, the next start would have to wait for the target, even with the data on its
+   * disk.
    */
   async seal(term: Term, signal?: AbortSignal): Promise<void> {
     const { raftHost, clock, log } = this.#options;
@@ -239,8 +276,9 @@ export class Backups implements RaftHostObserver {
   }
 
   /**
-   * A target that is nearly full takes the probe, but neither a backup nor the next marker. So if an upload has failed, this
-   * retries it at once. Throws `UNAVAILABLE` if that fails too.
+   * If the last upload has failed, retries it at once, and throws `UNAVAILABLE` if that fails too. The seal needs this,
+   * because a target that is nearly full accepts the small test write of `requireWritable`, but neither a backup nor
+   * the next marker.
    */
   async #requireUploads(): Promise<void> {
     const { clock, raftHost } = this.#options;
@@ -257,13 +295,19 @@ export class Backups implements RaftHostObserver {
       throw new StoreError("UNAVAILABLE", { message: this.#logged ?? BACKUP_FAILED });
   }
 
-  /** The task that a seal would need, if its last run has failed. A whole chain needs no snapshot. */
+  /**
+   * The backup task that a seal would need, if its last run has failed. The check is needed only if the chain is
+   * broken, because the seal then needs a snapshot.
+   */
   get #failingUpload(): RetriedTask | undefined {
     if (this.#shipTask.failures > 0) return this.#shipTask;
     return this.#checkTask.failures > 0 && !this.#shipping.isWhole ? this.#checkTask : undefined;
   }
 
-  /** Call this after the seal, until it returns true: then a verified chain reaches the seal. */
+  /**
+   * Uploads the log up to the seal. Call this repeatedly after the seal is applied. It returns true once a verified
+   * chain reaches the seal.
+   */
   uploadSeal(): boolean {
     if (this.#seal === "none") {
       if (!this.#options.raftHost.machine.generation.isSealed)
@@ -275,18 +319,24 @@ export class Backups implements RaftHostObserver {
       this.#checkTask.hurry();
       this.#update();
     }
-    // A stop has no time for the long timeout of an upload that hangs. But a slow request looks the same, so later calls
-    // keep the long timeout. Otherwise no retry would ever finish.
+    // Abort the calls from before the seal if they stall, because a stop has no time for their long timeout. Later
+    // calls keep the long timeout: a slow request looks like a stalled one, so otherwise no retry might ever finish.
     this.#catalog.abortStalled(this.#keptCalls);
     return this.#hasUploadedSeal;
   }
 
-  /** Whether the seal needs the snapshot in flight. A new one would take longer than the rest of this one. */
+  /**
+   * Whether the stop should finish the snapshot that was in flight at the seal. If a snapshot is needed, a new one
+   * would take longer than the rest of this one.
+   */
   get #finishesSnapshot(): boolean {
     return this.#shipping.canFinishSnapshot && this.#sealNeedsSnapshot;
   }
 
-  /** A stop has little time. But processes that never live long enough for a snapshot must not extend a chain for ever. */
+  /**
+   * Whether a stop must upload a snapshot, for which it has little time: only if the chain is broken, or twice as long
+   * as it should be. Processes that never live long enough for a snapshot would otherwise extend one chain for ever.
+   */
   get #sealNeedsSnapshot(): boolean {
     return !this.#shipping.isWhole || this.#verification.chain.length > 2 * CHAIN_OBJECTS_MAX;
   }
@@ -295,7 +345,10 @@ export class Backups implements RaftHostObserver {
     return this.#seal !== "none" && this.hasTarget && !this.#hasUploadedSeal;
   }
 
-  /** Whether a stop should wait for a late object. It does not wait for a target that has failed. */
+  /**
+   * Whether this member has lost its quorum as the leader, and is uploading its last writes. A stop waits for that,
+   * unless the target has failed.
+   */
   get isUploadingLate(): boolean {
     return this.#lastLeader.hasLostQuorum && this.#shipping.hasLateWrites && this.failures === 0;
   }
@@ -321,7 +374,8 @@ export class Backups implements RaftHostObserver {
   }
 
   #warn(cause: unknown): void {
-    // A stop or a seal has ended the call. That must not hide why the target has failed.
+    // Do not log a call that a stop or a seal has aborted. Its error would replace the one that says why the target has
+    // failed.
     if (StoreError.is(cause, "CANCELLED")) return;
     const error = messageOf(cause);
     if (error !== this.#logged) this.#options.log.warn({ error }, BACKUP_FAILED);
@@ -333,7 +387,10 @@ export class Backups implements RaftHostObserver {
     return this.#shipping.isWhole && this.#seal !== "owned" ? this.#checkAt : 0;
   }
 
-  /** For a leader that has lost its quorum before its first check. It uploads no snapshot, so it needs a chain to extend. */
+  /**
+   * Finds where the uploaded log ends, for a leader that has lost its quorum before its first check of the target. Such
+   * a member uploads no snapshot, so it gives up if there is no chain to extend.
+   */
   async #findLatePosition(): Promise<void> {
     const contents = await this.#lastLeader.list();
     if (contents === undefined) return;
@@ -353,7 +410,8 @@ export class Backups implements RaftHostObserver {
       if (needsSnapshot) await this.#beginChain(contents.marker);
       else if (!isAfterSeal) await this.#retention.catchUp(contents);
     }
-    // An idle cluster must not pay for the length of the listing.
+    // Check less often if the listing has several pages, so that an idle cluster's requests do not grow with the number
+    // of backups.
     this.#checkAt = startedAt + this.#checkMs * Math.max(1, Math.ceil(uploadsOf(contents).length / PAGE_OBJECTS));
     if (isAfterSeal) this.#seal = "checked";
   }
@@ -365,13 +423,15 @@ export class Backups implements RaftHostObserver {
     if (!this.#shipping.isWhole) return true;
     if (isTooLong(chain, raftHost.usedBytes)) return true;
     if (isOutdated(chain[0]!, raftHost.machine.revision, clock.wallNow())) return true;
-    // A restore must replay the log to the same hashes. That is certain only for the version that has applied it.
+    // Begin a new chain if another version of quorate has written the snapshot. A restore must replay the log to the
+    // same state hashes, and that is certain only for the version that has applied the log.
     return (await this.#verification.versionOf(chain[0]!)) !== VERSION;
   }
 
-  /** Reads the target, and forgets the objects that are gone or corrupt. */
+  /** Lists the backup target, and forgets the verified objects that are gone or corrupt. */
   async #list(): Promise<Contents & { readonly marker: Marker }> {
-    // An object that is uploaded meanwhile need not be in the listing.
+    // Take the expected objects before the listing. An object that is uploaded during the listing may be missing from
+    // it.
     const expected = this.#verification.objects;
     const contents = await this.#options.guard.requireOwn();
     const uploads = uploadsOf(contents);
@@ -398,16 +458,21 @@ export class Backups implements RaftHostObserver {
     const contents = await this.#list();
     if (!this.#verification.objects.includes(snapshot)) return;
     if (this.#seal === "none") return this.#retention.thinOut(contents, snapshot);
-    // The stop has waited for the end of this snapshot. The next leader catches up on retention.
+    // This snapshot began before the seal, and the stop has already waited for it. So leave the deletion of old backups
+    // to the next leader.
     if (!snapshot.isSealed) return;
-    // The seal is safe, and the stop waits. But short-lived processes have no other time for retention.
+    // The seal is in the target, so the stop could end now. But short-lived processes have no other time to delete old
+    // backups. So the stop waits for that, with a time limit.
     const timer = clock.after(Math.max(SEAL_RETENTION_MS, clock.now() - startedAt), () => {
       this.#seal = "checked";
     });
     await this.#retention.thinOut(contents, snapshot).finally(() => timer.cancel());
   }
 
-  /** After a failed snapshot, because the target may be full. The snapshot's error is the one to report. */
+  /**
+   * Deletes expired backups after a snapshot has failed, because the target may be full. Ignores its own errors,
+   * because the caller reports the snapshot's error.
+   */
   async #makeRoom(): Promise<void> {
     if (!this.#isResponsible || this.#seal !== "none") return;
     try {

@@ -1,4 +1,4 @@
-/** What the parts of `Backups` share. None of them changes it. */
+/** What the parts of `Backups` share: a context that none of them changes, and the pacing of snapshots. */
 
 import type { BackupOptions } from "../../backup/options.ts";
 import { concatBytes } from "../../base/bytes.ts";
@@ -8,26 +8,40 @@ import type { World } from "../../platform/world.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { TargetGuard } from "./target-guard.ts";
 
-/** While clients write, a snapshot moves at most this many bytes per millisecond, so that it takes little of their CPU time. */
+/**
+ * While clients write, the upload or download of a snapshot moves at most this many bytes per millisecond, so that it
+ * takes little of their CPU time.
+ */
 const BUSY_BYTES_PER_MS = 10_000;
 const PACE_BYTES = 128 << 10;
-/** With less room for pinned space, an upload must be faster than the writes. Otherwise they are rejected because of it. */
+/**
+ * A snapshot pins disk space until its upload ends. If less than this is left for pinned space, the upload runs at full
+ * speed. Otherwise writes would soon be rejected because of it.
+ */
 const URGENT_BELOW_BYTES = 64 << 20;
-/** Each chunk takes a few turns of the event loop, and in each turn a busy member applies a batch of writes. */
+/**
+ * The least size of a chunk in an urgent upload. Each chunk takes a few iterations of the event loop, and in each a
+ * busy member applies a batch of writes. With small chunks, the writes would be faster than the upload.
+ */
 const URGENT_CHUNK_BYTES = 2 << 20;
 
 export interface BackupContext extends Pick<World, "clock" | "checksum" | "log"> {
   readonly limits: Pick<Limits, "backupTailBytes">;
   readonly raftHost: RaftHost;
-  /** With a `target`. */
+  /** The option `backup`. Its `target` is always set here. */
   readonly backup: BackupOptions;
   readonly guard: TargetGuard;
   readonly intervalMs: number;
-  /** Whether this member makes the backups. That may change during each `await`. */
+  /**
+   * Whether this member makes the backups now: it leads, or must upload the seal. That may change during each `await`.
+   */
   readonly isResponsible: () => boolean;
-  /** Whether this member makes the last backup of its generation. That never changes back. */
+  /** Whether this member must upload the seal, the last backup of its generation. Once true, it stays true. */
   readonly ownsSeal: () => boolean;
-  /** Call this if a task may have become due while another one still runs. */
+  /**
+   * Makes `Backups` check which of its tasks are due. Call this if one task may have become due while the other still
+   * runs.
+   */
   readonly onChange: () => void;
 }
 
@@ -51,7 +65,10 @@ export async function* paced(
   }
 }
 
-/** An upload pins space, so it is not slowed down while space is short. */
+/**
+ * Slows down the upload of a snapshot while clients write. The upload pins disk space, so it runs at full speed while
+ * that space is short.
+ */
 export function pacedUpload(context: BackupContext, file: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
   const isUrgent = (): boolean => context.raftHost.pinned.roomBytes < URGENT_BELOW_BYTES;
   const chunks = joined(file, () => (isUrgent() ? URGENT_CHUNK_BYTES : 0));

@@ -1,6 +1,7 @@
 /**
- * A leader that has lost its quorum has acknowledged writes that are in no backup yet, and no successor may ever come. So it
- * still uploads them, as *late objects* (docs/internals/decisions/0057). It only adds log objects with committed entries.
+ * Decides whether a former leader still uploads its last writes. A leader that has lost its quorum has acknowledged
+ * writes that are in no backup yet, and no successor may ever come. So it uploads them as *late objects*
+ * (docs/internals/decisions/0057). It only adds log objects with committed entries.
  */
 import type { Contents } from "../../backup/catalog.ts";
 import type { Marker } from "../../backup/names.ts";
@@ -12,19 +13,25 @@ export class LastLeader {
   readonly #context: Pick<BackupContext, "raftHost" | "guard" | "isResponsible">;
   /** The last term in which this member was elected. */
   #electedIn: Term | undefined;
-  /** This member has led the term of its last applied entry, and has found no reason to leave the target alone. */
+  /** This member has led the term of its last applied entry, and has seen no sign of a later leader in the target. */
   #isLast = false;
 
   constructor(context: Pick<BackupContext, "raftHost" | "guard" | "isResponsible">) {
     this.#context = context;
   }
 
-  /** Whether this member no longer makes the backups, but uploads what it has applied. That may change during each `await`. */
+  /**
+   * Whether this member no longer leads, but still uploads the entries that it has applied, as late objects. That may
+   * change during each `await`.
+   */
   get isLate(): boolean {
     return this.#isLast && this.#context.raftHost.isRunning && !this.#context.isResponsible();
   }
 
-  /** A leader that hands over, or meets another one, enters a later term. */
+  /**
+   * Whether this member has stepped down because it lost its quorum. It is then still in the term of its election. A
+   * leader that transfers its leadership, or meets another leader, enters a later term.
+   */
   get hasLostQuorum(): boolean {
     return this.isLate && this.#context.raftHost.soft.term === this.#electedIn;
   }
@@ -33,17 +40,23 @@ export class LastLeader {
     if (role === "leader") this.#electedIn = term;
   }
 
-  /** A successor counts only from here on, because a leader that commits nothing uploads nothing. */
+  /**
+   * Called when the first entry of a term is applied. Only from then on does a new leader take over the uploads,
+   * because a leader that commits nothing uploads nothing.
+   */
   onTermApplied(): void {
     this.#isLast = this.#context.raftHost.machine.applied.term === this.#electedIn;
   }
 
-  /** Uploads nothing more, until this member leads again. */
+  /** Ends the late uploads, until this member leads again. */
   giveUp(): void {
     this.#isLast = false;
   }
 
-  /** Lists the target before a late upload. Undefined if this member must not upload one. */
+  /**
+   * Lists the backup target before a late upload. Returns undefined if this member must not upload, for example because
+   * the target shows another leader.
+   */
   async list(): Promise<(Contents & { readonly marker: Marker }) | undefined> {
     const contents = await this.#context.guard.readIfUncontested();
     if (!this.isLate) return undefined;

@@ -1,4 +1,7 @@
-/** Each deletion of a backup happens here. `src/backup/retention.ts` decides what has expired (docs/internals/decisions/0057). */
+/**
+ * Deletes backups from the target. No other file does. `src/backup/retention.ts` decides which have expired
+ * (docs/internals/decisions/0057).
+ */
 import { type Contents, uploadsOf } from "../../backup/catalog.ts";
 import { without } from "../../backup/chain.ts";
 import { type Backup, nameOf } from "../../backup/names.ts";
@@ -15,17 +18,23 @@ import { messageOf, StoreError } from "../../base/errors.ts";
 import type { BackupContext } from "./context.ts";
 import type { Verification } from "./verification.ts";
 
-/** The leader reads the marker again after this many deletions. */
+/**
+ * How many objects the leader deletes at once. Before each batch, it reads the marker to check that the target is still
+ * its own.
+ */
 const DELETE_BATCH = 32;
 
 export class Retention {
   readonly #context: BackupContext;
   readonly #verification: Verification;
-  /** The names of the snapshots that this member has read back. */
+  /** The names of the snapshots that this member has read back, and has found intact. */
   #intactSnapshots = new Set<string>();
-  /** The names of the snapshots about which it has warned. Each check tries to read them again. */
+  /**
+   * The names of the snapshots that could not be read, and for which a warning was logged. Each check of the target
+   * tries them again.
+   */
   #unreadable = new Set<string>();
-  /** The name of a snapshot behind which nothing is left to delete. */
+  /** The name of the last snapshot for which all older backups that have expired are deleted. */
   #doneBehind: string | undefined;
 
   constructor(context: BackupContext, verification: Verification) {
@@ -34,8 +43,9 @@ export class Retention {
   }
 
   /**
-   * Deletes what has expired behind the newest snapshot in the target. The options may have changed, or a stop may have
-   * interrupted `thinOut`. A full target takes no new snapshot, so this is its only way to get room.
+   * Deletes the expired backups that are older than the newest snapshot in the target, without waiting for a new
+   * snapshot. The options may have changed, or a stop may have interrupted `thinOut`. A full target takes no new
+   * snapshot, so this is its only way to get room.
    */
   async catchUp(contents: Contents): Promise<void> {
     const { raftHost, backup } = this.#context;
@@ -47,15 +57,17 @@ export class Retention {
       return;
     }
     if (!this.#intactSnapshots.has(nameOf(newest)) && !(await this.#verification.areIntact([newest]))) return;
-    // An earlier leader may have uploaded it, and stopped before it had read it back.
+    // The verified chain may begin at an older snapshot, if an earlier leader has uploaded `newest` and stopped before
+    // it had read it back. Begin the chain at `newest` now.
     const [first] = this.#verification.chain;
     if (first !== undefined && isOlder(first, newest)) this.#verification.addSnapshot(newest);
     await this.thinOut(contents, newest);
   }
 
   /**
-   * Deletes what has expired behind `newest`, a snapshot that this member has just read back. An earlier leader may have
-   * stopped before it had read its own snapshot back. Such a snapshot must not replace a good one.
+   * Deletes the expired backups that are older than `newest`, a snapshot that this member has just read back. A backup
+   * is deleted only if the snapshot that replaces it is intact, because an earlier leader may have stopped before it
+   * had read its own snapshot back.
    */
   async thinOut(contents: Contents, newest: Backup): Promise<void> {
     const uploads = uploadsOf(contents);
@@ -77,7 +89,11 @@ export class Retention {
     if (isDone && this.#context.isResponsible()) this.#doneBehind = nameOf(newest);
   }
 
-  /** Only a marker says whether a generation has gone back in time. So this reads it before the state that undoes that expires. */
+  /**
+   * The backups that may be deleted. The last state before a `recover --to` is kept longer, so that an operator can
+   * undo the command. Only the next generation's marker shows such a state, so this reads that marker before the state
+   * would expire.
+   */
   async #expired(objects: readonly Backup[], newest: Backup): Promise<readonly Backup[]> {
     const { guard, backup } = this.#context;
     const candidates = new Set(expired(objects, newest, backup));
@@ -88,7 +104,10 @@ export class Retention {
     return expired(objects, newest, backup, undoStates);
   }
 
-  /** An upload may take minutes. So this first makes sure that no other leader or generation has taken over. */
+  /**
+   * Deletes these objects in batches. Before each batch, it makes sure that no other leader or generation has taken
+   * over, because the upload before may have taken minutes.
+   */
   async delete(objects: readonly Backup[]): Promise<void> {
     const { guard, isResponsible } = this.#context;
     for (let at = 0; at < objects.length && isResponsible(); at += DELETE_BATCH) {
@@ -107,7 +126,10 @@ export class Retention {
     return this.delete(objects);
   }
 
-  /** Also false if the snapshot cannot be read. One that the store has archived must not stop all retention. */
+  /**
+   * Whether the snapshot is intact. Returns false, and does not throw, if it cannot be read: a snapshot that the object
+   * store has archived must not stop the deletion of all other backups.
+   */
   async #isIntact(snapshot: Backup): Promise<boolean> {
     const backup = nameOf(snapshot);
     if (this.#intactSnapshots.has(backup)) return true;

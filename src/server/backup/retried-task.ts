@@ -3,12 +3,12 @@ import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 
 export interface RetriedTaskOptions {
   readonly clock: Clock;
-  /** By `clock.now()`. Infinity if there is nothing to do. */
+  /** When the next run is due, by `clock.now()`. Infinity if there is nothing to do. */
   readonly dueAt: () => number;
   readonly run: () => Promise<void>;
-  /** The wait after this many failures in a row. */
+  /** Returns the milliseconds to wait after this many failures in a row. */
   readonly backoffMs: (failures: number) => number;
-  /** A run has ended. Call `update` from here. */
+  /** Called when a run has ended. It must call `update`, or no further run is scheduled. */
   readonly onEnd: (failure: { readonly error: unknown } | undefined) => void;
 }
 
@@ -25,7 +25,7 @@ export class RetriedTask {
     this.#options = options;
   }
 
-  /** Call this whenever `dueAt` may have changed. */
+  /** Schedules the next run. Call this whenever `dueAt` may have changed. */
   update(): void {
     const state = this.#state;
     if (state.kind === "running") return;
@@ -45,7 +45,7 @@ export class RetriedTask {
     };
   }
 
-  /** Ends the backoff, from the next `update` on. */
+  /** Cancels the backoff after a failure. This takes effect at the next `update`. */
   hurry(): void {
     this.#retryAt = 0;
   }

@@ -19,20 +19,32 @@ import { rolledBackAdvice, rolledBackError } from "../../state-machine/generatio
 import { RetriedTask } from "./retried-task.ts";
 import { TermHistoryFile } from "./term-history-file.ts";
 
-/** Clients wait less than three seconds for the target, also with the time that it takes to release them. */
+/**
+ * How long a restarted member makes its clients wait for the backup target. It is just under three seconds, so that the
+ * clients are released within three.
+ */
 const HOLD_MS = 2_900;
 const RAFT_TIMEOUT_MS = 5_000;
 const BACKOFF_MIN_MS = 250;
 const BACKOFF_MAX_MS = 4_000;
-/** Longer than a follower needs to notice that the target is back, and to report its proof. */
+/**
+ * How long a leader whose own rollback check is inconclusive waits before its first upload. A follower needs less than
+ * this to notice that the target is back, and to report a proof of a rollback.
+ */
 const FOLLOWERS_WAIT_MS = 10_000;
-/** After this many failed reads, an object counts as unreadable. */
+/** After this many failed reads of a backup, the rollback check treats it as unreadable. */
 const READ_ATTEMPTS = 3;
 
-/** How the member has got its data. Only a directory that was there before the start may have been rolled back. */
+/**
+ * How the member has got its data. Only a directory that existed before the process started may have been restored from
+ * an old copy.
+ */
 export type MemberStart =
   | { readonly kind: "founder" | "joined" }
-  /** The replica has waited for the target from `since` on, by `clock.now()`. `listing` is its result, if it has one. */
+  /**
+   * The directory existed before. The replica has waited for the backup target from `since` on, by `clock.now()`.
+   * `listing` is what the target held, if it has responded.
+   */
   | { readonly kind: "restarted"; readonly since: number; readonly listing: Contents | undefined };
 
 export interface RollbackCheckOptions extends Pick<World, "clock" | "disk" | "checksum" | "log"> {
@@ -41,20 +53,23 @@ export interface RollbackCheckOptions extends Pick<World, "clock" | "disk" | "ch
   readonly start: MemberStart;
   /** Whether the objects in the target are those of this member's cluster, and of no later generation. */
   readonly isOwn: (contents: Contents) => boolean;
-  /** The member's state hash after this entry. Undefined if it no longer has that. */
+  /** The member's state hash after the entry with this index. Undefined if the member no longer has that hash. */
   readonly stateHashAt: (index: number) => string | undefined;
   readonly onChange: () => void;
-  /** The member no longer serves. Called once. */
+  /** Called once, when the member stops serving because of a rollback. */
   readonly onStop: (error: StoreError) => void;
 }
 
-/** What another voter reports of its own check. */
+/** The result of another voter's rollback check, from its report. */
 interface VoterResult {
   readonly hasPassedRollbackCheck?: boolean | undefined;
   readonly rolledBackTo?: number | undefined;
 }
 
-/** Why a member knows of a rollback. With a backup, `own` is the entry of the member's log that it has compared. */
+/**
+ * How a member knows that the disks were rolled back. If a backup proves it, `own` is the entry of the member's log
+ * that was compared with the backup.
+ */
 type Proof =
   | {
       readonly kind: "later index" | "other term" | "other state hash" | "passed seal";
@@ -67,24 +82,28 @@ export const INCONCLUSIVE = "the rollback check is inconclusive";
 
 interface Pending {
   readonly kind: "pending";
-  /** Clients wait until then, by `clock.now()`. */
+  /** Clients wait for the check until this time, by `clock.now()`. */
   readonly holdUntil: number;
   listing: Contents | undefined;
-  /** The listing is ahead of the applied entries. Only a leader can tell whether this member merely lags. */
+  /**
+   * The backups have entries that this member has not applied. Only a leader can tell whether the member merely lags.
+   */
   isBehind: boolean;
   failedReads: number;
 }
 
 type State =
   | Pending
-  /** The member cannot compare the newest object with its log. So it must not extend that chain. */
+  /** The member could not compare the newest backup with its log. So it must not extend that backup's chain. */
   | { readonly kind: "inconclusive"; readonly since: number }
-  /** The newest object is from this member's log, or another voter says so. */
+  /** The newest backup is from this member's log, or another voter says so. */
   | { readonly kind: "passed" }
   | { readonly kind: "rolled back" };
 
 export class RollbackCheck implements RaftHostObserver {
-  /** Whether this member has itself found no proof in a listing. */
+  /**
+   * Whether this member has itself compared a listing of the target with its log, and has found no proof of a rollback.
+   */
   hasCompared = false;
   readonly #options: RollbackCheckOptions;
   readonly #file: TermHistoryFile;
@@ -110,14 +129,17 @@ export class RollbackCheck implements RaftHostObserver {
       run: () => this.#work(),
       backoffMs: (failures) => Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** (failures - 1)),
       onEnd: (failure) => {
-        // The replica and the leader log the failures of the target.
+        // Do not log a failure of the target here. The replica and the leader log those already.
         if (failure?.error instanceof InvariantError) raftHost.fail(failure.error);
         this.#task.update();
       },
     });
   }
 
-  /** Call this before the member applies an entry. */
+  /**
+   * Loads the term history, and any proof of a rollback, from before the restart. Call this before the member applies
+   * an entry.
+   */
   async load(): Promise<void> {
     const stored = await this.#file.read();
     if (stored === undefined) return;
@@ -129,25 +151,37 @@ export class RollbackCheck implements RaftHostObserver {
     return this.#state.kind === "passed";
   }
 
-  /** See `Generation.rolledBackTo`. It is set as soon as this member has a proof. */
+  /**
+   * The revision to which the disks were rolled back, or 0 (`Generation.rolledBackTo`). It is set as soon as this
+   * member has a proof, even before the cluster has committed that.
+   */
   get rolledBackTo(): number {
     const committed = this.#options.raftHost.machine.generation.rolledBackTo;
     if (this.#history.hasProof) return Math.max(committed, this.#history.startRevision);
     return this.#state.kind === "rolled back" ? Math.max(committed, 1) : committed;
   }
 
-  /** Whether the member has had a leader since a start, and has not passed the check. It may have writes of its own then. */
+  /**
+   * Whether the member has had a leader since a start, without having passed the check. If its disk was restored, it
+   * may then have writes that the backups' history lacks.
+   */
   get mayHaveServed(): boolean {
     const { startTerm, entries } = this.#history;
     return !this.hasPassed && entries.some(({ term }) => term > startTerm);
   }
 
-  /** Whether clients wait for the target. */
+  /**
+   * Whether clients must wait, because the member has just restarted and has not compared its log with the backup
+   * target yet.
+   */
   get awaitsTarget(): boolean {
     return this.#state.kind === "pending" && this.#options.clock.now() < this.#state.holdUntil;
   }
 
-  /** Whether the check waits for a linearizable read. A request that needs a leader loses no time if it waits too. */
+  /**
+   * Whether the check waits for a linearizable read, which needs a leader. Requests that need a leader wait for the
+   * check meanwhile, and lose no time by that.
+   */
   get awaitsLeader(): boolean {
     return this.#state.kind === "pending" && this.#state.isBehind;
   }
@@ -169,7 +203,10 @@ export class RollbackCheck implements RaftHostObserver {
     if (this.mayHaveServed) this.#file.write(this.#history);
   }
 
-  /** The snapshot may be from another log than the one that this member has had. So what it knew proves nothing now. */
+  /**
+   * Resets the term history after a snapshot from the leader. The snapshot may be from another log than the member's
+   * old one, so the old history proves nothing now.
+   */
   onSnapshotInstalled(): void {
     const { applied } = this.#options.raftHost.machine;
     this.#history = withEntries({ ...this.#history, startTerm: 0, entries: [], hasProof: false }, [applied]);
@@ -182,7 +219,8 @@ export class RollbackCheck implements RaftHostObserver {
 
   onMembersChanged(): void {
     const { clusterId, generation } = this.#options.raftHost.machine;
-    // A founder replays the log of the old generation before it has a cluster id.
+    // Ignore `rolledBackTo` while the member has no cluster id. A founder replays the old generation's log in that
+    // time.
     if (generation.rolledBackTo > 0 && clusterId !== NO_CLUSTER) this.#stopServing({ kind: "from the leader" });
     this.#task.update();
   }
@@ -196,7 +234,10 @@ export class RollbackCheck implements RaftHostObserver {
     return this.#file.settled;
   }
 
-  /** The newest object is from this log: this member has uploaded it, or a voter of the running cluster has passed the check. */
+  /**
+   * Marks the check as passed: the newest backup is from this member's log. Call this if the member has uploaded it, or
+   * if a voter of the running cluster has passed the check.
+   */
   pass(): void {
     if (this.#state.kind === "passed" || this.#state.kind === "rolled back") return;
     this.#file.remove();
@@ -204,7 +245,10 @@ export class RollbackCheck implements RaftHostObserver {
     this.#enter({ kind: "passed" });
   }
 
-  /** Call this with the results of the other voters that are linked. */
+  /**
+   * Uses the check's results from the other linked voters. If one has passed, this member passes. A leader that cannot
+   * decide by itself accepts a follower's proof of a rollback.
+   */
   onVoterResults(voters: readonly VoterResult[]): void {
     const { raftHost } = this.#options;
     const passed = voters.filter(({ hasPassedRollbackCheck }) => hasPassedRollbackCheck).length;
@@ -215,7 +259,8 @@ export class RollbackCheck implements RaftHostObserver {
       this.#history = { ...this.#history, startRevision: proved };
       this.#stopServing({ kind: "from a follower" });
     }
-    // A stray old disk in a healthy cluster. If it became the leader, it would stop that.
+    // If a quorum has passed although this member has a proof, only this member's disk is old. Fail the member, because
+    // as the leader it would stop a healthy cluster.
     const isStray = this.#history.hasProof && passed >= majority(raftHost.conf.voters.length);
     if (isStray && !isLeader && raftHost.isRunning) this.#failing ??= raftHost.failDiverged();
   }
@@ -227,18 +272,20 @@ export class RollbackCheck implements RaftHostObserver {
   }
 
   /**
-   * Call this with a listing of the cluster's own target. Throws `STOPPED` if it proves a rollback, and the errors of a
-   * linearizable read and of `Catalog`.
+   * Compares a listing of the cluster's own backup target with the member's log. Throws `STOPPED` if that proves a
+   * rollback, and the errors of a linearizable read and of `Catalog`.
    */
   async compare(contents: Contents): Promise<void> {
     const { clock, raftHost } = this.#options;
     const uploads = this.#uploadsIn(contents);
     const [newest] = uploads;
-    // The leader has compared before it sealed. The members go on to different entries after that.
+    // A sealed member needs no comparison, because the leader has compared before it sealed. None would work either:
+    // the members go on to different entries after the seal.
     if (raftHost.machine.generation.isSealed) {
       return this.#conclude(newest === undefined || newest.isSealed, "the target lacks the seal", newest);
     }
-    // A follower may lag, and a leader may be deposed. After the read, it has all that was committed before the listing.
+    // Backups that are ahead prove nothing yet, because a follower may lag, and a leader may be deposed. After a
+    // linearizable read, the member has all entries that were committed before the listing.
     if (this.#needsRead(uploads)) await raftHost.linearizable(clock.now() + RAFT_TIMEOUT_MS);
     const conflict = this.#conflictIn(uploads);
     if (conflict !== undefined) throw this.#stopServing(conflict);
@@ -258,13 +305,19 @@ export class RollbackCheck implements RaftHostObserver {
     if (this.hasPassed) this.#forgetEarlierTerms();
   }
 
-  /** Whether the names show only entries that this member has applied. False proves nothing, because it may have a successor. */
+  /**
+   * Whether the names of the backups show only entries that this member has applied. False does not prove a rollback,
+   * because a later leader may have uploaded more.
+   */
   hasAppliedAllOf(contents: Contents): boolean {
     const uploads = this.#uploadsIn(contents);
     return this.rolledBackTo === 0 && !this.#isAhead(uploads[0]) && this.#conflictIn(uploads) === undefined;
   }
 
-  /** A follower may remember more of the log. The leader's first upload would end its check. */
+  /**
+   * After an inconclusive check, gives the followers time to report a proof of a rollback. They may remember more of
+   * the log, and the leader's first upload would end their checks.
+   */
   async #waitForFollowers(): Promise<void> {
     const { clock, raftHost } = this.#options;
     if (this.#state.kind !== "inconclusive" || raftHost.conf.voters.length === 1) return;
@@ -282,7 +335,8 @@ export class RollbackCheck implements RaftHostObserver {
     if (!isRunning || machine.clusterId === NO_CLUSTER || isSealed || rolledBackTo > 0) return false;
     const state = this.#state;
     if (state.kind === "pending") return !state.isBehind || soft.leader !== undefined;
-    // A follower may be a stray old disk in a healthy cluster.
+    // Only a leader with a proof stops the cluster. A follower with a proof may be the only old disk in a healthy
+    // cluster.
     return this.#history.hasProof && soft.role === "leader";
   }
 
@@ -299,7 +353,8 @@ export class RollbackCheck implements RaftHostObserver {
     state.isBehind = this.#needsRead(this.#uploadsIn(contents));
     if (state.isBehind && raftHost.soft.leader === undefined) return;
     await this.compare(contents).catch((error: unknown) => {
-      // A proof is no failure, so its proposal waits for no backoff.
+      // Ignore the error if `compare` has found a proof, which changes the state. That is no failure, so the proposal
+      // that stops the cluster must not wait for a backoff.
       if (this.#state === state) throw error;
     });
   }
@@ -308,7 +363,10 @@ export class RollbackCheck implements RaftHostObserver {
     return uploadsIn(this.#options.raftHost.machine.generation.number, contents);
   }
 
-  /** For a member that is not sealed. It compares committed entries, so no read could change the result. */
+  /**
+   * Looks for a backup that contradicts the member's log, and returns it as a proof of a rollback. Not for a sealed
+   * member. It compares committed entries, so a linearizable read could not change the result.
+   */
   #conflictIn(uploads: readonly Backup[]): Proof | undefined {
     const { applied } = this.#options.raftHost.machine;
     const entries = [...this.#history.entries, applied];
@@ -329,8 +387,9 @@ export class RollbackCheck implements RaftHostObserver {
   }
 
   /**
-   * Disks that went back may elect a leader of the same term again. Then only the state hash tells the two logs apart.
-   * Undefined if the entry is compacted, or the object unreadable.
+   * Whether the newest backup has the same state hash as the member had at that entry. Restored disks may elect a
+   * leader of the same term again, and then only the hash tells the two logs apart. Undefined if the entry is
+   * compacted, or the backup is unreadable.
    */
   async #hasSameHash(uploads: readonly Backup[], state: Pending): Promise<boolean | undefined> {
     const { catalog, checksum, stateHashAt } = this.#options;
@@ -343,7 +402,8 @@ export class RollbackCheck implements RaftHostObserver {
       if (object.log === undefined) return own === (await stateHashOfSnapshot(catalog.read(object), checksum));
       return own === (await catalog.readLog(object)).entries.at(-1)!.stateHash;
     } catch (error) {
-      // The leader may have merged the object into a new one.
+      // List the target again at the next attempt. The leader may have merged this object into a new one, and deleted
+      // it.
       state.listing = undefined;
       const isTransient = StoreError.is(error, "UNAVAILABLE") && ++state.failedReads < READ_ATTEMPTS;
       if (isTransient || !StoreError.is(error) || error.code === "CANCELLED") throw error;
@@ -358,19 +418,19 @@ export class RollbackCheck implements RaftHostObserver {
       this.pass();
       return;
     }
-    // No warning, because a member that joins a healthy cluster may get here too.
+    // Log this as info and not as a warning, because it also happens to a member that joins a healthy cluster.
     log.info({ reason: whyNot, ...(backup && positionsOf(backup, raftHost.machine.applied)) }, INCONCLUSIVE);
     this.#enter({ kind: "inconclusive", since: clock.now() });
   }
 
-  /** Returns the error for the callers. */
+  /** Stops serving clients because of a rollback. Returns the error that their calls get. */
   #stopServing(proof: Proof): StoreError {
     const { log, onStop } = this.#options;
     const error = rolledBackError();
     if (this.#state.kind === "rolled back") return error;
     log.warn({ proof: proof.kind, ...("backup" in proof && positionsOf(proof.backup, proof.own)) }, rolledBackAdvice());
     const hasProof = proof.kind !== "from the leader";
-    // The member may crash before the leader has committed the stop.
+    // Persist the proof, because the member may crash before the leader has committed the cluster's stop.
     this.#history = { ...this.#history, hasProof };
     if (hasProof) this.#file.write(this.#history);
     this.#enter({ kind: "rolled back" });
@@ -387,7 +447,7 @@ export class RollbackCheck implements RaftHostObserver {
   }
 }
 
-/** For the log. */
+/** The fields of a log line that show a backup beside the member's own entry. */
 function positionsOf(backup: Backup, own: Committed): object {
   return {
     backup: nameOf(backup),

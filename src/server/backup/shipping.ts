@@ -1,4 +1,8 @@
-/** Each upload of a backup happens here. It counts only after it has been read back (docs/internals/decisions/0057). */
+/**
+ * Uploads snapshots and log objects to the backup target. No other file does. An upload counts only after it has been
+ * read back (docs/internals/decisions/0057). The *tail* is the last applied entries, which each member keeps in memory
+ * for uploads.
+ */
 import type { Contents } from "../../backup/catalog.ts";
 import { mergeable, without } from "../../backup/chain.ts";
 import { encodeLogObject } from "../../backup/log-object.ts";
@@ -21,7 +25,10 @@ import type { Retention } from "./retention.ts";
 import { targetNotUsed } from "./target-guard.ts";
 import type { Verification } from "./verification.ts";
 
-/** Once this much log is waiting, it is uploaded before the interval is over. No object is much larger. */
+/**
+ * Once this many bytes of log are waiting, they are uploaded without waiting for the interval. No log object is much
+ * larger.
+ */
 const OBJECT_BYTES = 4 << 20;
 const PINNED_POLL_MS = 100;
 
@@ -31,17 +38,23 @@ export class Shipping {
   readonly #retention: Retention;
   readonly #lastLeader: LastLeader;
   #tail: LogTail;
-  /** The state that the tail has begun with. */
+  /** The index and the state hash just before the first entry of the in-memory log tail. */
   #tailStart: { readonly index: number; readonly stateHash: string } | undefined;
-  /** The state that the next log object follows. Undefined in a new term, and if the tail no longer reaches back to it. */
+  /**
+   * The last uploaded backup, which the next log object follows. Undefined in a new term, and if the in-memory log tail
+   * no longer reaches back to it.
+   */
   #shipped: Backup | undefined;
-  /** `verifiedFrom` of the last log object. */
+  /** The name of the snapshot that the last log object has declared verified (its `verifiedFrom`). */
   #attested: string | undefined;
   #shipAt = 0;
-  /** The entries up to these indexes are uploaded even if they change no key: at once, and when the interval is over. */
+  /**
+   * The log must be uploaded up to these indexes even if its entries change no key: up to `atOnce` now, and up to
+   * `inTime` when the interval is over.
+   */
   readonly #wanted = { atOnce: 0, inTime: 0 };
   #currentAt = 0;
-  /** Set while a snapshot that has begun before the seal is uploaded, or read back. */
+  /** True while a snapshot that was begun before the seal is being uploaded, or read back. */
   #hasEarlySnapshot = false;
 
   constructor(
@@ -56,7 +69,8 @@ export class Shipping {
     this.#retention = retention;
     this.#lastLeader = lastLeader;
     this.#tail = this.#emptyTail();
-    // The first entry was applied while the directory was opened. A recovery does not continue the old chain.
+    // After a clean stop, the new generation's log continues the old chain. Its first entry was applied while the
+    // directory was opened, so record that entry here. After a recovery, a new chain begins instead.
     if (origin !== undefined && origin.command.recovery === undefined) {
       this.#tail = new LogTail(
         context.raftHost.machine.generation.number,
@@ -77,29 +91,30 @@ export class Shipping {
     return this.#currentAt;
   }
 
-  /** Whether the next log object extends a verified chain. */
+  /** Whether the backups are whole: the next log object would extend a verified chain without a gap. */
   get isWhole(): boolean {
     const last = this.#verification.chain.at(-1);
     return last !== undefined && this.#shipped !== undefined && newestFirst(last, this.#shipped) <= 0;
   }
 
-  /** Whether it knows which state the next log object follows. */
+  /** Whether this member knows where the uploaded log ends, and so where the next log object begins. */
   get hasPosition(): boolean {
     return this.#shipped !== undefined;
   }
 
-  /** Whether this member no longer leads, and must still upload writes. */
+  /** Whether this member no longer leads, but has applied writes that it must still upload. */
   get hasLateWrites(): boolean {
     return this.#lastLeader.isLate && this.#context.raftHost.machine.changedAt > this.#shippedIndex;
   }
 
-  /** When `shipLog` is due, by `clock.now()`. */
+  /** When the next log object should be uploaded, by `clock.now()`. Infinity if there is nothing to upload. */
   get dueAt(): number {
     if (this.#shipped === undefined) return Infinity;
     const { raftHost, isResponsible, ownsSeal } = this.#context;
     if (!isResponsible()) return this.#lateDueAt;
     const after = this.#shippedIndex;
-    // Even an empty log object tells the next leader that the snapshot was read back.
+    // After a new snapshot, upload a log object at once, even an empty one. It tells the next leader that the snapshot
+    // was read back.
     if (after > 0 && this.isWhole && this.#attested !== nameOf(this.#verification.chain[0]!)) return 0;
     const bytes = this.#tail.bytesAfter(after);
     if (bytes === 0 && this.#tail.reaches(after)) return Infinity;
@@ -110,47 +125,54 @@ export class Shipping {
 
   get #lateDueAt(): number {
     const after = this.#shippedIndex;
-    // The tail gets an entry only after its last command is applied.
+    // There may be late writes, but nothing to upload yet: the tail gets an entry only after its last command is
+    // applied.
     if (!this.hasLateWrites || (this.#tail.bytesAfter(after) === 0 && this.#tail.reaches(after))) return Infinity;
-    // Without a quorum, no more writes come, and the process may soon be replaced. After a handover, the successor uploads.
+    // After a lost quorum, upload at once: no more writes come, and the process may soon be replaced. After a
+    // leadership transfer, wait for the interval, because the new leader normally uploads first.
     return this.#lastLeader.hasLostQuorum ? 0 : this.#shipAt;
   }
 
-  /** Whether a snapshot from before the seal is in flight, and the log can follow it. */
+  /** Whether a snapshot from before the seal is in flight, and the log up to the seal can be uploaded after it. */
   get canFinishSnapshot(): boolean {
     return this.#hasEarlySnapshot && this.#shipped !== undefined && this.#tail.continues(this.#shipped);
   }
 
   /**
-   * Another member's tail may begin only here. As a leader, it could not extend a chain that ends earlier. A follower
-   * remembers this too, because it may be elected first.
+   * Asks for an upload of the log up to its current end, even without writes. Call this when another member's in-memory
+   * tail may begin only here: as the leader, that member could not extend a chain that ends earlier. A follower
+   * remembers the request too, because it may be elected first.
    */
   wantLogSoFar(when: "atOnce" | "inTime"): void {
-    // The other member may have applied more than this one.
+    // Use the last entry of the log, because the other member may have applied more entries than this one.
     this.#wanted[when] = this.#context.raftHost.lastEntry.index;
   }
 
-  /** Undefined if the tail no longer has this entry. */
+  /** The state hash after the entry with this index. Undefined if the in-memory log tail no longer has that entry. */
   stateHashAt(index: number): string | undefined {
     if (index === this.#tailStart?.index) return this.#tailStart.stateHash;
     const [entry] = this.#tail.entriesAfter(index - 1, 1);
     return entry?.index === index ? entry.stateHash : undefined;
   }
 
-  /** Adds the entry that was just applied to the tail. */
+  /** Adds the entry that was just applied to the in-memory log tail, from which log objects are uploaded. */
   record({ index, term, kind, data }: Entry): void {
     const { clock, raftHost, isResponsible } = this.#context;
     const { revision, stateHash, generation } = raftHost.machine;
     if (generation.number !== this.#tail.generation) fail("backup", `entry ${index} is of another generation`);
-    // An entry from the WAL may have been committed long before this start.
+    // An entry that is replayed from the WAL gets no time, because it may have been committed long before this start.
     const time = index <= raftHost.lastIndexAtStart ? 0 : Math.ceil(clock.wallNow());
     const command = kind === "confChange" ? decodeConfChange(data).context : data;
     const entry = { index, term, revision, time, stateHash, data: command, isSealed: generation.isSealed };
-    // The last uploaded entry stays too, because the next object names its state hash.
+    // The uploader keeps all entries from the last uploaded one on. That one stays too, because the next log object
+    // names its state hash.
     this.#tail.push(entry, isResponsible() || this.#lastLeader.isLate ? this.#shippedIndex - 1 : Infinity);
   }
 
-  /** The state no longer follows from the recorded entries. */
+  /**
+   * Empties the in-memory log tail. Call this when the state no longer follows from the recorded entries, as after a
+   * snapshot from the leader.
+   */
   dropTail(): void {
     this.#tail = this.#emptyTail();
   }
@@ -159,12 +181,15 @@ export class Shipping {
     this.#shipped = undefined;
   }
 
-  /** The next log object does not wait for the interval. */
+  /** Lets the next log object be uploaded now, without waiting for the backup interval. */
   skipInterval(): void {
     this.#shipAt = 0;
   }
 
-  /** Goes on where the last leader has stopped, if that is in this member's log, and the tail reaches back to there. */
+  /**
+   * Continues the chain of backups where the last leader has stopped. Does nothing unless that chain is from this
+   * member's log, and the in-memory tail reaches back to its end.
+   */
   async continueChain(contents: Contents): Promise<void> {
     const { clock, guard, intervalMs, onChange } = this.#context;
     const [last] = contents.backups;
@@ -197,10 +222,12 @@ export class Shipping {
     if (!tail.reaches(after)) fail("backup", `a log object would lack the entries after ${after}`);
     const entries = tail.entriesAfter(after, OBJECT_BYTES);
     const { term, index, revision, isSealed } = entries.at(-1) ?? from;
-    // A late object is only known to be current as of its last entry. A retry then has the same name, and leaves no litter.
+    // A former leader's late object gets the time of its last entry, because a later leader may have committed more
+    // since. A retry then also has the same name, and leaves no duplicate.
     const appliedAt = entries.at(-1)?.time ?? 0;
     const currentAt = isResponsible() || appliedAt === 0 ? Math.ceil(clock.wallNow()) : appliedAt;
-    // No entry is later than its object, even if the clock was set back. So a reader knows which objects to open.
+    // An object's time is never before that of its entries, even if the clock was set back. So a reader can tell from
+    // the names which objects to open.
     const uploadTime = entries.reduce((latest, entry) => Math.max(latest, entry.time), currentAt);
     const time = entries.length === 0 ? from.time : uploadTime;
     const position = { generation: tail.generation, isSealed, term, index, revision, time };
@@ -239,31 +266,33 @@ export class Shipping {
   async #uploadSnapshot(marker: Marker): Promise<Backup> {
     const { clock, guard, raftHost, intervalMs, ownsSeal, isResponsible, onChange } = this.#context;
     const isAfterSeal = ownsSeal();
-    // No write follows a seal, and a stop has no time to wait.
+    // Wait until the member has room for the disk space that a snapshot pins. Do not wait after the seal: no write
+    // follows, and a stop has no time.
     while (raftHost.pinned.isOverLimit && !ownsSeal()) {
       await sleep(clock, PINNED_POLL_MS);
       if (!isResponsible()) throw new StoreError("CANCELLED");
     }
     const state = await raftHost.snapshot({ kind: "backup" });
-    // Not earlier, because the state must have no write from after its time.
+    // Read the clock after the snapshot is taken, so that the snapshot has no write from after its time.
     const time = Math.ceil(clock.wallNow());
     try {
       const head = await snapshotHeadOf(state, raftHost);
       const record = await state.read(GENERATION_KEY);
       const stored = record === undefined ? FIRST_GENERATION : decodeGeneration(record);
       requireSealedHere(stored, marker);
-      // A stop may not need this snapshot. The seal ends only the calls in flight, and this one was not in flight yet.
+      // Give up if the seal has come meanwhile, because the stop may not need this snapshot. The seal aborts only calls
+      // in flight, and this upload had not begun.
       if (ownsSeal() !== isAfterSeal) throw new StoreError("CANCELLED");
       const { term, index, revision } = head;
       const backup = { generation: marker.generation, isSealed: stored.isSealed, term, index, revision, time };
-      // The log goes on from here while the snapshot is on its way.
+      // Let log objects follow this snapshot already while it is being uploaded.
       if (this.#shipped === undefined) {
         this.#shipped = backup;
         this.#shipAt = clock.now() + intervalMs;
         onChange();
       }
       const file = snapshotFile(head, state);
-      // A target that hangs leaves the file open.
+      // Close the snapshot's stream in any case. A target that hangs would leave it open.
       await guard.catalog.upload(backup, pacedUpload(this.#context, file)).finally(() => file.return());
       return backup;
     } finally {
@@ -271,7 +300,10 @@ export class Shipping {
     }
   }
 
-  /** Throws `SNAPSHOT_CORRUPT`. After any other error, the object may be good. */
+  /**
+   * Reads an uploaded backup back. If it is corrupt, deletes it, and throws `SNAPSHOT_CORRUPT`. After any other error,
+   * the backup may be intact.
+   */
   async #readBack(backup: Backup): Promise<void> {
     if (await this.#verification.areIntact([backup])) return;
     await this.#retention.delete([backup]);
@@ -279,18 +311,19 @@ export class Shipping {
     throw new StoreError("SNAPSHOT_CORRUPT", { message: "quorate: an upload was corrupt when it was read back" });
   }
 
-  /** The objects that the next log object replaces. */
+  /** The recent log objects whose entries the next log object includes too, so that they can be deleted. */
   #mergeable(): readonly Backup[] {
     const { raftHost, isResponsible, ownsSeal } = this.#context;
     const { chain } = this.#verification;
     if (!isResponsible() || ownsSeal() || chain.at(-1) !== this.#shipped) return [];
-    // As a follower, this member may have applied the entries much later. Its times must not replace their leader's.
+    // Merge only objects of this leader's own term. It may have applied older entries much later, as a follower, and
+    // its times must not replace those of their leader.
     const isAtHand = ({ generation, term, log }: Backup): boolean =>
       generation === this.#tail.generation && term === raftHost.soft.term && this.#tail.reaches(log!.after);
     return mergeable(chain, isAtHand);
   }
 
-  /** 0 if no entry of this generation is known to be uploaded. */
+  /** The index of the last uploaded entry. 0 if no entry of this generation is known to be uploaded. */
   get #shippedIndex(): number {
     return this.#shipped?.generation === this.#tail.generation ? this.#shipped.index : 0;
   }

@@ -1,6 +1,6 @@
 /**
- * Keeps a member from serving with a backup target that is not its cluster's (docs/internals/decisions/0056). Its writes
- * would be in no backup, and the next start on an empty disk would go on with the other data.
+ * Keeps a member from serving with a backup target that belongs to another cluster (docs/internals/decisions/0056). The
+ * member's writes would be in no backup, and the next start on an empty disk would go on with the other cluster's data.
  */
 import { Catalog, type Contents } from "../../backup/catalog.ts";
 import type { Marker } from "../../backup/names.ts";
@@ -26,7 +26,7 @@ const TARGET_WIPED =
 export interface TargetGuardOptions
   extends Pick<RaftHostWorld, "random" | "backupUrl" | "clusterToken">,
     Omit<RollbackCheckOptions, "catalog" | "isOwn"> {
-  /** With a `target`. */
+  /** The option `backup`. Its `target` is always set here. */
   readonly backup: BackupOptions;
   /** Called when `ownership`, `waitReason` or the rollback check may have changed. */
   readonly onChange: () => void;
@@ -35,13 +35,19 @@ export interface TargetGuardOptions
 export class TargetGuard implements RaftHostObserver {
   readonly catalog: Catalog;
   readonly rollbackCheck: RollbackCheck;
-  /** As of the last read. Undefined until the target has responded, and the member knows its cluster. */
+  /**
+   * Whose the backup target was at the last read. Undefined until the target has responded, and the member knows its
+   * cluster.
+   */
   ownership: Ownership | undefined;
-  /** The last read. */
+  /** What the backup target held at the last read. */
   contents: Contents | undefined;
   readonly #options: TargetGuardOptions;
   readonly #targetId: number;
-  /** During a rolling deploy to another URL, the state may name that one by now. */
+  /**
+   * Whether the cluster is known to have used this backup target. It stays true, although during a rolling deploy to
+   * another URL, the state may name the other target by now.
+   */
   #hasUsedTarget: boolean;
   #failure: string | undefined;
 
@@ -49,14 +55,17 @@ export class TargetGuard implements RaftHostObserver {
     this.#options = options;
     this.catalog = new Catalog(options, options.backup.target!);
     this.#targetId = targetIdOf(options);
-    // A founder has just won the marker of its generation there.
+    // A founder has used this target: it has just created the marker of its generation there.
     const isFounder = options.start.kind === "founder";
     this.#hasUsedTarget = isFounder || options.raftHost.machine.generation.targetId === this.#targetId;
     const isOwn = (contents: Contents): boolean => ["own", "unclaimed"].includes(this.#ownershipIn(contents).kind);
     this.rollbackCheck = new RollbackCheck({ ...options, catalog: this.catalog, isOwn });
   }
 
-  /** Why the member must not serve yet. A cluster that has used the target does not wait for it. */
+  /**
+   * Why the member must not serve yet: it has not read a backup target that is new to the cluster. Undefined if the
+   * cluster has used the target before, or the target has responded.
+   */
   get waitReason(): string | undefined {
     return this.#hasUsedTarget || this.contents !== undefined ? undefined : waitingForTarget(this.#failure);
   }
@@ -74,9 +83,9 @@ export class TargetGuard implements RaftHostObserver {
   }
 
   /**
-   * For the leader: reads the target, and claims it if the cluster is older than the target. Throws `CLUSTER_MISMATCH` if
-   * the cluster must not write there, `FORMAT_TOO_NEW`, `DISK_FAILED`, and the errors of `RollbackCheck.compare`. Without `needsBackups`, the
-   * result may lack the backups.
+   * For the leader: reads the backup target, and makes sure that it is this cluster's. Creates the generation's marker
+   * if the target lacks it. Throws `CLUSTER_MISMATCH` if the cluster must not write there, `FORMAT_TOO_NEW`,
+   * `DISK_FAILED`, and the errors of `RollbackCheck.compare`. Without `needsBackups`, the result may lack the backups.
    */
   async requireOwn(needsBackups: boolean = true): Promise<Contents & { readonly marker: Marker }> {
     const { clock, log, raftHost, clusterToken = DEFAULT_CLUSTER_TOKEN } = this.#options;
@@ -106,8 +115,8 @@ export class TargetGuard implements RaftHostObserver {
   }
 
   /**
-   * For a member that no longer leads: lists the target, and neither claims it nor needs a quorum. Undefined if the target
-   * is not this generation's, or shows another leader.
+   * For a member that no longer leads: lists the backup target, without creating a marker, and without a quorum.
+   * Returns undefined if the target is not this generation's, or has uploads of another leader.
    */
   async readIfUncontested(): Promise<(Contents & { readonly marker: Marker }) | undefined> {
     const contents = this.#accept(await this.catalog.contents());
@@ -115,13 +124,16 @@ export class TargetGuard implements RaftHostObserver {
     return this.rollbackCheck.hasAppliedAllOf(contents) ? { ...contents, marker: contents.marker! } : undefined;
   }
 
-  /** Somebody may have deleted both the target and the data. A marker alone would make each later start wait for a recovery. */
+  /**
+   * Fails the member if its data directory was deleted. Somebody may have deleted both the target and the data. A new
+   * marker without any data would then make each later start wait for a recovery.
+   */
   async #requireData(): Promise<void> {
     const { disk, raftHost } = this.#options;
     try {
       if ((await probeDataDir(disk)) === "empty") throw new StoreError("DISK_FAILED", { message: DATA_DELETED });
     } catch (error) {
-      // Otherwise a stop would retry its seal until it times out.
+      // Fail the member, or a stop would retry its seal until it times out.
       raftHost.fail(error);
       throw error;
     }
@@ -136,7 +148,7 @@ export class TargetGuard implements RaftHostObserver {
     do {
       try {
         const contents = await this.catalog.contents();
-        // The leader may have read newer ones meanwhile.
+        // Keep this result only if it is the first. As the leader, the member may have read newer contents meanwhile.
         if (this.contents === undefined) this.#accept(contents);
       } catch (cause) {
         if (this.waitReason === undefined || !raftHost.isRunning) return;
@@ -161,7 +173,8 @@ export class TargetGuard implements RaftHostObserver {
     if (this.contents === undefined || id === NO_CLUSTER || this.ownership?.kind === "superseded") return;
     const ownership = this.#ownershipIn(this.contents);
     this.ownership = ownership;
-    // Only a target that another cluster has taken over is no mistake in this member's options.
+    // A foreign target that the cluster has never used, or that has another cluster token, is a mistake in the options,
+    // so the member fails. It keeps serving if another cluster has taken over a target that this one has used.
     if (ownership.kind === "foreign" && (!this.#hasUsedTarget || ownership.hasOtherToken === true)) {
       raftHost.fail(foreignTarget(ownership.why));
     }

@@ -15,7 +15,7 @@ export class TermHistoryFile {
   readonly #world: Pick<World, "disk" | "checksum" | "log">;
   readonly #peerClusterId: ClusterId;
   #mayExist = false;
-  /** Resolves when all changes so far have ended. Never rejects. */
+  /** Resolves when all writes and removals of the file so far have ended. Never rejects. */
   settled: Promise<void> = Promise.resolve();
 
   constructor(world: Pick<World, "disk" | "checksum" | "log">, peerClusterId: ClusterId) {
@@ -23,7 +23,10 @@ export class TermHistoryFile {
     this.#peerClusterId = peerClusterId;
   }
 
-  /** Undefined if there is none. A corrupt file, or that of another generation, counts as none: it could stop a healthy cluster. */
+  /**
+   * Reads the term history. Undefined if there is no file. A corrupt file, or one of another generation, is ignored
+   * too, because it could stop a healthy cluster.
+   */
   async read(): Promise<TermHistory | undefined> {
     const text = await readTextFile(this.#world.disk, TERM_HISTORY);
     this.#mayExist = text !== undefined;
@@ -45,7 +48,10 @@ export class TermHistoryFile {
     return `${json}\n${this.#world.checksum(encodeUtf8(formatId(this.#peerClusterId) + json)) >>> 0}\n`;
   }
 
-  /** A failure stops nothing, because the member still has the history in memory. */
+  /**
+   * Queues a write or a removal of the file. A failure is only logged, because the member still has the history in
+   * memory.
+   */
   #change(work: () => Promise<void>): void {
     this.settled = this.settled.then(work).catch((error: unknown) => {
       this.#world.log.warn({ file: TERM_HISTORY, error: messageOf(error) }, "could not update a file");

@@ -1,4 +1,7 @@
-/** Which objects of the target are known to be good. It only reads the target (docs/internals/decisions/0057). */
+/**
+ * Tracks which objects in the backup target are known to be intact. It only reads the target
+ * (docs/internals/decisions/0057).
+ */
 import { type Contents, ignoreCorruption, uploadsOf } from "../../backup/catalog.ts";
 import { chainAt, chainTo, logBytesOf, restorable, without } from "../../backup/chain.ts";
 import type { LogObject } from "../../backup/log-object.ts";
@@ -8,7 +11,10 @@ import { fail } from "../../base/assert.ts";
 import { serverVersionOf } from "../../storage/snapshot-file.ts";
 import { type BackupContext, paced } from "./context.ts";
 
-/** On average, the scrub reads this much of the chain for each check. */
+/**
+ * A scrub reads the whole chain of backups again, to find corruption. Scrubs are spaced so that they read this many
+ * bytes for each check of the target, on average.
+ */
 const SCRUB_BYTES = 1 << 20;
 const SCRUB_OBJECTS = 32;
 
@@ -16,26 +22,35 @@ export class Verification {
   readonly #context: BackupContext;
   #objects: readonly Backup[] = [];
   #chain: readonly Backup[] = [];
-  /** `changedAt` at the last check, and how many checks have found a change since the chain was last read. */
+  /**
+   * Decides when the next scrub is due. `changedAt` is the index of the last write at the last check, and `checks`
+   * counts the checks that have found new writes since the last scrub.
+   */
   #scrub: { readonly changedAt: number; readonly checks: number } | undefined;
-  /** The version of quorate that has written the snapshot with this name. */
+  /** The name of the chain's snapshot, and the version of quorate that has written it. */
   #writer: { readonly name: string; readonly version: string | undefined } | undefined;
 
   constructor(context: BackupContext) {
     this.#context = context;
   }
 
-  /** The objects that a leader has read back. Log objects may come before the snapshot that they need. */
+  /**
+   * The objects that this leader or an earlier one has read back. A log object may be listed before the snapshot that
+   * it needs is verified.
+   */
   get objects(): readonly Backup[] {
     return this.#objects;
   }
 
-  /** The newest chain among `objects`, oldest first. It is empty, or begins with its only snapshot. */
+  /**
+   * The newest chain of verified backups, oldest first: one snapshot, and the log objects after it. Empty if there is
+   * none.
+   */
   get chain(): readonly Backup[] {
     return this.#chain;
   }
 
-  /** Whether the chain has the writes up to this index of the member's generation. */
+  /** Whether the verified chain has all writes up to the log index `changedAt` of the member's generation. */
   hasWritesUpTo(changedAt: number): boolean {
     const { generation } = this.#context.raftHost.machine;
     const last = this.#chain.at(-1);
@@ -43,7 +58,7 @@ export class Verification {
     return last?.generation === generation.number - 1 && last.isSealed && changedAt === 0;
   }
 
-  /** The log object has been read back. It replaces the objects that were merged into it. */
+  /** Records that a log object has been read back. It replaces the objects that were merged into it. */
   addLog(object: Backup, merged: readonly Backup[]): void {
     for (const { generation, index, log } of merged) {
       const isCovered = generation === object.generation && index <= object.index && log!.after >= object.log!.after;
@@ -52,21 +67,30 @@ export class Verification {
     this.#set([...without(this.#objects, merged), object]);
   }
 
-  /** The snapshot has been read back, and begins a new chain. `version` is that of its writer, if it is known. */
+  /**
+   * Records that a snapshot has been read back. It begins a new chain. `version` is the version of quorate that has
+   * written it, if that is known.
+   */
   addSnapshot(snapshot: Backup, version?: string): void {
     if (version !== undefined) this.#writer = { name: nameOf(snapshot), version };
     this.#set([snapshot, ...this.#objects.filter((each) => isOlder(snapshot, each))]);
     this.#scrub = { changedAt: this.#context.raftHost.machine.changedAt, checks: 0 };
   }
 
-  /** What a log object says about the chain, for the next leader. */
+  /**
+   * What each log object tells the next leader about the chain: which snapshot was verified, and which version of
+   * quorate has written it.
+   */
   get attestation(): Pick<LogObject, "verifiedFrom" | "snapshotVersion"> {
     const verifiedFrom = nameOf(this.#chain[0]!);
     const version = this.#writer?.name === verifiedFrom ? this.#writer.version : undefined;
     return { verifiedFrom, snapshotVersion: version ?? "" };
   }
 
-  /** The version of quorate that has written the snapshot. It reads the head only if no leader has passed that on. */
+  /**
+   * The version of quorate that has written the snapshot. Reads the snapshot's header only if no earlier leader has
+   * passed the version on.
+   */
   async versionOf(snapshot: Backup): Promise<string | undefined> {
     const name = nameOf(snapshot);
     if (this.#writer?.name !== name) {
@@ -80,8 +104,8 @@ export class Verification {
   }
 
   /**
-   * The chain of an earlier leader, which ends with the newest backup. That leader has read back all of it, except perhaps
-   * for the last object. Undefined if there is no such chain.
+   * Finds the chain that an earlier leader has left, and that ends with the newest backup. That leader has read back
+   * all of it, except perhaps the last object, which this method reads. Undefined if there is no such chain.
    */
   async inheritedChain(contents: Contents): Promise<readonly Backup[] | undefined> {
     const { catalog } = this.#context.guard;
@@ -102,13 +126,16 @@ export class Verification {
     return chain?.at(-1) === last ? chain : undefined;
   }
 
-  /** Takes a result of `inheritedChain` as the only verified objects. */
+  /** Makes a result of `inheritedChain` the verified chain, and forgets all other objects. */
   adopt(chain: readonly Backup[]): void {
     this.#set(chain);
     if (this.#chain.length !== chain.length) fail("backup", `the chain to ${nameOf(chain.at(-1)!)} has a gap`);
   }
 
-  /** Reads the chain again, because a listing does not show a corrupt object. An idle cluster reads nothing. */
+  /**
+   * Reads the whole chain again if that is due, because a listing does not show a corrupt object. An idle cluster reads
+   * nothing. After the seal, only a small chain is read.
+   */
   async scrubIfDue(isAfterSeal: boolean): Promise<void> {
     const { raftHost, ownsSeal } = this.#context;
     const { changedAt } = raftHost.machine;
@@ -121,13 +148,13 @@ export class Verification {
     try {
       if (await this.areIntact(chain)) this.#scrub = { changedAt, checks: 0 };
     } catch (error) {
-      // A merge may have deleted an object meanwhile.
+      // Ignore the error if an object has left the chain meanwhile: a merge may have deleted it during the read.
       if (without(chain, this.#objects).length === 0) throw error;
     }
     this.#set(this.withoutCorrupt(this.#objects));
   }
 
-  /** Reads the objects. After an error, they may be good. */
+  /** Reads the objects, and returns whether none is corrupt. If this throws, they may still be intact. */
   areIntact(objects: readonly Backup[]): Promise<boolean> {
     return this.#context.guard.catalog.areIntact(objects, (chunks) => paced(this.#context, chunks));
   }
