@@ -31,12 +31,12 @@ const NEEDS_DATA =
 const LAST_UPLOAD = "leader has just lost its quorum and uploaded its last writes";
 export const WAITING_FOR_FOUNDER = "waiting for a replica to start the cluster";
 
-/** For a replica that is founding a generation. */
+/** The status text of a replica that is founding a generation. */
 export function foundingReason(generation: number): string {
   return generation === 1 ? "bootstrapping the cluster" : "starting the cluster from its saved data";
 }
 
-/** For a replica whose generation is sealed, superseded or rolled back. */
+/** The status text of a replica whose generation is sealed, superseded or rolled back. */
 export function endedReason(facts: ReplicaFacts, search: Search): string {
   const { config, state, cluster, target } = facts;
   if (facts.isSuperseded) {
@@ -46,7 +46,8 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
   if (facts.isRolledBack) return rolledBackReason(facts);
   if (target === undefined) return `${STOPPED} with the option backup: set it again, or ${config.advice.unseal}`;
   const waiting = `${STOPPED}: ${WAITING_FOR_FOUNDER}`;
-  // The leader has sealed to go back in time, and a follower's last read of the target may be very old.
+  // If the leader has sealed to go back in time, give no advice from the target: a follower's last read of it may be
+  // very old.
   if (facts.reports.some(({ isGoingBack }) => isGoingBack)) return waiting;
   if (target.value === undefined || target.failure !== undefined)
     return `${STOPPED}: ${waitingForTarget(target.failure)}`;
@@ -63,13 +64,19 @@ export function endedReason(facts: ReplicaFacts, search: Search): string {
   return afterNetworkCause(facts, search, waiting + adviceOf(facts, search));
 }
 
-/** The target has backups, even if this replica's last read is from before the first one. */
+/**
+ * The status text after a rollback of the disks. It may advise the command with the backup URL: the target has backups,
+ * even if this replica's last read of it found none.
+ */
 function rolledBackReason({ config: { advice }, id, member }: ReplicaFacts): string {
   const votes = member !== undefined && isVoter(member.conf, id);
   return rolledBackAdvice(advice.recover, votes ? advice.save(member.clientUrl) : undefined, advice.restore);
 }
 
-/** For a replica that needs a copy of the data. Undefined unless it has no room for one. */
+/**
+ * The status text of a replica that has no room for the copy of the data that it needs. Undefined for any other
+ * replica.
+ */
 export function shortageReason({ id, plan, failedCopy }: ReplicaFacts): string | undefined {
   if (plan?.awaitWrite?.includes(id)) {
     return `only the tombstones of the last delete keep this replica out: any write of a key lets it in. With autoCompactionRetention, compact after that write ${NO_ROOM}`;
@@ -89,16 +96,19 @@ export function shortageReason({ id, plan, failedCopy }: ReplicaFacts): string |
   return `the disk is full, so this replica has no room for a copy of the data${old}. Free some space, and restart it ${NO_ROOM}`;
 }
 
-/** For a replica that knows no leader. */
+/** The status text of a replica that knows no leader. */
 export function leaderlessReason(facts: ReplicaFacts, search: Search): string {
   if (hasData(facts.state) && facts.member === undefined) return "opening the data directory";
   return afterNetworkCause(facts, search, whyNoLeader(facts, search));
 }
 
-/** If the replica reaches no other one, that is the first cause of `reason`: a healthy cluster may run at those addresses. */
+/**
+ * Puts the network errors in front of `reason`, if the replica reaches no other replica. They are then the first cause,
+ * because a healthy cluster may run at those addresses.
+ */
 function afterNetworkCause(facts: ReplicaFacts, search: Search, reason: string): string {
   const { found, dialErrors, target } = facts;
-  // Without its target, the replica could not go on alone either.
+  // Leave the network out if the backup target fails too. Without its target, the replica could not go on alone either.
   if (found.size > 0 || !search.isComplete || target?.failure !== undefined) return reason;
   const causes = [search.failure === undefined ? unreachable(dialErrors) : undefined, ipv6Mismatch(facts)];
   const cause = causes.filter((each) => each !== undefined).join(". ");
@@ -112,7 +122,10 @@ function unreachable(dialErrors: readonly string[]): string | undefined {
   return `no other replica can be reached (${errors.slice(0, DIAL_ERRORS_MAX).join("; ")}${more})`;
 }
 
-/** If a machine has addresses of both kinds, a replica that listens on 0.0.0.0 or [::] advertises the one of IPv4. */
+/**
+ * A hint for the status, if all other replicas have IPv6 addresses, but this one advertises an IPv4 address. On a
+ * machine with both, a replica that listens on 0.0.0.0 or [::] advertises the IPv4 one.
+ */
 function ipv6Mismatch({ config, discovery }: ReplicaFacts): string | undefined {
   const urls = [...config.seeds, ...(discovery?.value ?? [])];
   if (config.peerUrl === undefined || urls.length === 0 || !urls.every((url) => url.includes("://["))) return undefined;
@@ -150,7 +163,10 @@ function waitingReason(facts: ReplicaFacts, search: Search): string {
   );
 }
 
-/** Why no empty cluster may begin with the backup target. */
+/**
+ * Why no new, empty cluster may be bootstrapped with this backup target. Undefined if one may. With `advises`, the text
+ * also says what the operator can do.
+ */
 export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string | undefined {
   const { config, target, reports } = facts;
   if (target === undefined) return undefined;
@@ -177,7 +193,8 @@ export function objectionOfTarget(facts: ReplicaFacts, advises: boolean): string
     return `${text} ${which}: ${WAITING_FOR_FOUNDER}${advice}`;
   }
   if (advises) return `${unclean}. ${restartAdvice(config.isInPod)}. If its voters are lost, ${remedy}`;
-  // On a slow machine, finding a healthy cluster takes a while. Without a peer port, there is none to find.
+  // Give no advice yet: on a slow machine, finding a healthy cluster takes a while. A replica without a peer port has
+  // no members to look for.
   return config.peerUrl === undefined ? unclean : `${text}: looking for its members`;
 }
 
@@ -193,13 +210,19 @@ function adviceOf(facts: ReplicaFacts, search: Search, missing?: string): string
   return `. ${restartAdvice(facts.config.isInPod, missing)}. If their data is lost, ${recoveryAdvice(facts)}`;
 }
 
-/** `recover` then refuses, because an empty start could hide a loss. */
+/**
+ * Whether no replica has data, and the backup target has uploads but no usable backup. `recover` then refuses, because
+ * an empty start could hide a loss.
+ */
 function hasNothingToRecover({ state, reports, target }: ReplicaFacts): boolean {
   if (hasData(state) || reports.some((report) => report.hasData)) return false;
   return target?.value?.backups.length === 0 && newestUpload(target.value) !== undefined;
 }
 
-/** The command with the backup URL takes an empty target for a wrong URL. */
+/**
+ * The command that an operator should run to recover. With an empty backup target, it is the one with this replica's
+ * address, because the one with the backup URL would take the target for a wrong URL.
+ */
 function recoveryAdvice({ config, target }: ReplicaFacts): string {
   return target?.value !== undefined && isEmpty(target.value) ? config.advice.recoverHere : config.advice.recover;
 }
@@ -208,7 +231,10 @@ function formatReason(format: number): string {
   return targetFormatError(format).message.replace(/^quorate: /, "");
 }
 
-/** With a large store, a founder takes long. `recover` would refuse meanwhile. */
+/**
+ * Whether a linked replica is founding a generation. With a large store, that takes long, and `recover` would refuse
+ * meanwhile.
+ */
 function seesFounder({ reports }: ReplicaFacts): boolean {
   return reports.some(({ isFounding }) => isFounding);
 }

@@ -1,6 +1,7 @@
 /**
- * Founds a generation: prepares its first member, and claims its marker in the backup target. The slow work comes first,
- * so that a founder rarely dies after it has won (docs/internals/decisions/0053 and 0056).
+ * Founds a generation: prepares its first member, and then *claims* the generation, by trying to create its marker in
+ * the backup target. The slow work comes first, so that a founder rarely dies after it has won
+ * (docs/internals/decisions/0053 and 0056).
  */
 import {
   Catalog,
@@ -59,28 +60,37 @@ import type { Opening } from "../state.ts";
 import { HAS_QUORUM, refusal, TURNS_AUTH_OFF, withOutcome } from "./recovery-rules.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 
-/** The backoff after a founding has failed doubles from the first up to the second. */
+/** The wait after a failed attempt to found a generation. It doubles with each failure, up to `BACKOFF_MAX_MS`. */
 const BACKOFF_MIN_MS = 1_000;
 const BACKOFF_MAX_MS = 16_000;
-/** A replica that has lost a claim waits this long for the winner, before it looks for another one. */
+/**
+ * If another replica has won the marker, this one waits this long for the winner before it tries to found a generation
+ * again.
+ */
 const LOST_WAIT_MS = 2_000;
-/** A cluster that goes back serves nobody while it uploads its seal. After this time, it goes on with the sealed data instead. */
+/**
+ * How long `recover --to` waits for the upload of the running cluster's seal. The cluster serves nobody meanwhile.
+ * After this time, the command fails, and the cluster goes on with the sealed data.
+ */
 const SEAL_UPLOAD_MS = 30_000;
 const SEAL_POLL_MS = 10;
 
 export interface FounderOptions extends RaftHostWorld {
   readonly config: Config;
-  /** The claims that the directory had at the start. */
+  /** The peer ids with which this directory had tried to create a marker, before this process started. */
   readonly claims: readonly ClusterId[];
   readonly target: BackupTarget | undefined;
   readonly onChange: () => void;
-  /** Called when a regular read of the target begins, and every few seconds while it goes on. */
+  /** Called when a periodic read of the backup target begins, and every few seconds while that read goes on. */
   readonly onPoll: () => void;
-  /** Asks through the backup target whether a leader of this generation, or of a later one, answers. */
+  /**
+   * Puts a request into the backup target, and returns whether a leader of this generation, or of a later one, responds
+   * to it.
+   */
   readonly isLeaderAlive: (generation: number, signal: AbortSignal) => Promise<boolean>;
 }
 
-/** The data of the founder's own replica. */
+/** The data on the founder's own replica: a sealed state that is loaded, or a running member. */
 export type OwnData =
   | { readonly kind: "sealed"; readonly machine: StateMachine }
   | { readonly kind: "running"; readonly raftHost: RaftHost; readonly backups: Backups | undefined };
@@ -88,17 +98,26 @@ export type OwnData =
 export class Founder {
   /** The names of the backups that have turned out to be corrupt. */
   readonly corrupt: ReadonlySet<string>;
-  /** The random peer ids of the directory's last claims. With them, a founder that restarts recognises its marker. */
+  /**
+   * The random peer ids with which this directory has last tried to create a marker. With them, a founder that restarts
+   * recognises a marker as its own.
+   */
   claims: readonly ClusterId[];
-  /** What the lists of the backups have shown. The lifecycle resets it while it does not watch the target. */
+  /**
+   * When new uploads have appeared in the listings of the backup target. The lifecycle resets this while the replica
+   * does not list the target.
+   */
   uploads: Uploads | undefined;
   readonly #options: FounderOptions;
   readonly #catalog: Catalog | undefined;
-  /** The argument says whether to list the backups too. */
+  /** The periodic read of the backup target. Its argument says whether to list the backups as well as the marker. */
   readonly #polled: Polled<boolean, Contents> | undefined;
-  /** The last claim of this process. */
+  /** This process's last attempt to create a marker. A retry for the same generation uses the same peer id. */
   #last: Claim | undefined;
-  /** Unset once the claim is sent: the winner of a generation must go on. */
+  /**
+   * Cancels the founding in flight. Undefined once the request to create the marker is sent, because the winner of a
+   * generation must go on.
+   */
   #preparing: AbortController | undefined;
   #failure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
 
@@ -123,31 +142,31 @@ export class Founder {
     return contents;
   }
 
-  /** Undefined without a target. */
+  /** The result of the last periodic read of the backup target, without corrupt backups. Undefined without a target. */
   get lastRead(): LastCall<Contents> | undefined {
     if (this.#polled === undefined) return undefined;
     const { hasEnded, failure, value } = this.#polled;
     return { hasEnded, failure, value: this.withoutCorrupt(value) };
   }
 
-  /** Why the last founding has failed, until it is time to try again. */
+  /** Why the last attempt to found a generation has failed. Undefined once it is time to try again. */
   get failure(): string | undefined {
     return this.#failure !== undefined && this.#options.clock.now() < this.#failure.until
       ? this.#failure.text
       : undefined;
   }
 
-  /** Like `failure`, but also during the retry. */
+  /** Why the last attempt to found a generation has failed. Unlike `failure`, it stays set during the retry. */
   get lastFailure(): string | undefined {
     return this.#failure?.text;
   }
 
-  /** Updates `lastRead`, unless that is younger than `intervalMs`. */
+  /** Reads the backup target in the background to update `lastRead`, unless that is younger than `intervalMs`. */
   refresh(lists: boolean, intervalMs: number): void {
     this.#polled?.refresh(lists, intervalMs);
   }
 
-  /** When `refresh` reads again. */
+  /** The time from which `refresh` would read the backup target again. Infinity during a read, and without a target. */
   refreshAt(intervalMs: number): number {
     return this.#polled?.dueAt(intervalMs) ?? Infinity;
   }
@@ -170,10 +189,11 @@ export class Founder {
     return this.#catalog!.lookUp(to);
   }
 
-  /** The generations that have gone back to this state already, newest first. Throws `UNAVAILABLE`. */
+  /** The earlier runs of `recover --to` that have gone back to this same state, newest first. Throws `UNAVAILABLE`. */
   async earlierRuns(state: Position, contents: Contents): Promise<readonly EarlierRun[]> {
     const uploads = uploadsOf(contents).filter(({ generation }) => generation > state.generation);
-    // There may be thousands of restarts, and the log of each follows a seal.
+    // Do not read the markers of generations that began with a plain restart, of which there may be thousands. Their
+    // logs are uploaded from index 0, because they follow a seal.
     const restarts = new Set(uploads.flatMap(({ generation, log }) => (log?.after === 0 ? generation : [])));
     const generations = new Set(uploads.map(({ generation }) => generation).filter((each) => !restarts.has(each)));
     const runs: EarlierRun[] = [];
@@ -188,14 +208,14 @@ export class Founder {
   }
 
   /**
-   * Reads a whole chain that gives this state, and adds corrupt objects to `corrupt`.
-   * Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`.
+   * Reads a whole chain of backups that restores this state, and adds any corrupt objects to `corrupt`. Throws
+   * `UNAVAILABLE` or `FORMAT_TOO_NEW`.
    */
   verify(state: Position): Promise<History> {
     return this.#catalog!.verify(state);
   }
 
-  /** Gives the founding in flight up, unless it may have won. */
+  /** Cancels the founding in flight. Does nothing if it has already tried to create the marker, and so may have won. */
   cancel(why: string): void {
     this.#preparing?.abort(cancelled(why));
   }
@@ -206,8 +226,8 @@ export class Founder {
   }
 
   /**
-   * Returns the state in which the winner goes on. Throws `BAD_CONFIG` if the target is unsafe, `CLUSTER_MISMATCH` if
-   * another founder has won, `FORMAT_TOO_NEW` and `CANCELLED`. The old data is then unchanged.
+   * Founds the generation, and returns the replica's next state. Throws `BAD_CONFIG` if the backup target is unsafe,
+   * `CLUSTER_MISMATCH` if another founder has won, `FORMAT_TOO_NEW` and `CANCELLED`. The old data is then unchanged.
    */
   async found(founding: Founding, own: OwnData | undefined): Promise<Opening> {
     try {
@@ -249,7 +269,8 @@ export class Founder {
     );
     const sealed = source?.replica !== undefined && own?.kind === "sealed" ? own.machine : undefined;
     this.#catalog?.requireKnownFormat();
-    // Before the claim, because until then a replica that closes may give up at once.
+    // Test the target's create-if-absent now, and not as part of the claim. Until the claim is sent, a replica that
+    // closes may give up at once.
     if (this.#catalog !== undefined) await unlessAborted(this.#catalog.probe(), signal, () => signal.reason);
     const copy = sealed === undefined ? await this.#copy(founding, own, signal, peerId, command) : undefined;
     const recoveryRevision =
@@ -259,7 +280,8 @@ export class Founder {
     if (founding.kind === "going back") await this.#seal(founding, copy!, own, signal);
     signal.throwIfAborted();
     await this.#storeClaim(generation, peerId);
-    // Last, because a disk may stall for long.
+    // Check that the old cluster is still down as the last step before the claim, because the writes to the disk above
+    // may stall for long.
     if (founding.kind === "recovery") await this.#requireStillDown(founding, signal);
     signal.throwIfAborted();
     this.#catalog?.requireKnownFormat();
@@ -272,7 +294,7 @@ export class Founder {
     return { ...won, source: { kind: "copy", preloaded: copy!.preloaded } };
   }
 
-  /** Creates the first member beside the old data. */
+  /** Creates the generation's first member in a subdirectory, beside the old data. */
   async #copy(
     { kind, source }: Founding,
     own: OwnData | undefined,
@@ -293,7 +315,8 @@ export class Founder {
     const restore = ({ base, file, log }: ChainContent): Promise<FounderCopy> =>
       restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) });
     const restoreUnlessForked = async (content: ChainContent, other: History["other"]): Promise<FounderCopy> => {
-      // The seal may be that of a copy. Only an operator knows.
+      // Do not restart by itself if the target has two histories. The seal may be that of a copy of the cluster, and
+      // only an operator knows which is right.
       if (kind === "restart" && other !== undefined) {
         const message = `quorate: ${twoHistories(source.position, other)}. To do so anyway, ${this.#options.config.advice.recover} with \`--to ${source.position.revision}\``;
         throw new StoreError("UNAVAILABLE", { message });
@@ -304,8 +327,8 @@ export class Founder {
   }
 
   /**
-   * Ends the running generation, with all its writes in the target. If this fails after the seal, the replicas go on as
-   * after a clean stop. Throws `CANCELLED` and `BAD_CONFIG`.
+   * For `recover --to`: seals the running generation, and waits until the backup target has all its writes. If this
+   * fails after the seal, the replicas go on as after a clean stop. Throws `CANCELLED` and `BAD_CONFIG`.
    */
   async #seal(plan: RecoveryPlan, copy: FounderCopy, own: OwnData | undefined, signal: AbortSignal): Promise<void> {
     const { clock } = this.#options;
@@ -325,11 +348,14 @@ export class Founder {
       if (!backups.hasTarget || clock.now() >= deadline) throw cancelled("the seal could not be uploaded");
     }
     if (isOvertaken(plan, raftHost.machine.revision)) throw cancelled("the revisions rise too fast: try again");
-    // Somebody may have enabled authentication right before the seal.
+    // Check again, because somebody may have enabled authentication right before the seal.
     requireAuthToStay();
   }
 
-  /** Before the claim, because the command may never get its result. */
+  /**
+   * Logs the revision that undoes a `recover --to`. This happens before the claim, because the operator's command may
+   * never get its result.
+   */
   #logUndo(founding: Founding, own: OwnData | undefined): void {
     if (!isRecovery(founding) || founding.chosen === undefined) return;
     const undo = undoOf(founding.chosen, newestRevisionBefore(founding, own));
@@ -338,18 +364,22 @@ export class Founder {
 
   async #storeClaim(generation: number, peerId: ClusterId): Promise<void> {
     if (this.#catalog === undefined) return;
-    // Stored only now, so that no earlier copy of the directory has it.
+    // Store the claim only just before it is sent, so that no earlier copy of the directory has it.
     this.claims = withClaim(this.claims, peerId);
     await writeClaims(this.#options.disk, this.claims);
     this.#last = { generation, peerId };
   }
 
-  /** The old cluster may have come back during the download. Throws `CANCELLED`, and the errors of `isLeaderAlive`. */
+  /**
+   * Throws `CANCELLED` if the old cluster has come back while the founder copied or downloaded the data. Also throws
+   * the errors of `isLeaderAlive`.
+   */
   async #requireStillDown({ down }: Extract<Founding, { kind: "recovery" }>, signal: AbortSignal): Promise<void> {
     if (down === undefined) return;
     signal.throwIfAborted();
     const { clock, isLeaderAlive } = this.#options;
-    // An idle leader uploads nothing. To ask for one takes time, so that is worth it only after a longer download.
+    // An idle leader uploads nothing, so ask through the target whether one is alive. That takes time, so do it only
+    // after a long download.
     if (mayHaveLeader(down.contents) && clock.now() - down.at > LEADER_WAIT_MS) {
       const asking = isLeaderAlive(newestGeneration(down.contents), signal);
       if (await unlessAborted(asking, signal, () => signal.reason)) throw cancelled(`${HAS_QUORUM} again`);
@@ -358,7 +388,10 @@ export class Founder {
     if (hasUploadAfter(contents, newestUpload(down.contents))) throw cancelled(UPLOADS_AGAIN);
   }
 
-  /** Without a target, there is nothing to win. */
+  /**
+   * Tries to create the generation's marker. Throws `CLUSTER_MISMATCH` if another founder has won. Does nothing without
+   * a backup target.
+   */
   async #claimMarker(founding: Founding, peerId: ClusterId): Promise<void> {
     const { clock, config } = this.#options;
     if (this.#catalog === undefined) return;
@@ -368,7 +401,7 @@ export class Founder {
     const wentBackTo = isRecovery(founding) ? founding.chosen?.position.revision : undefined;
     const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time, wentBackTo };
     const winner = await this.#catalog.claim(marker).catch((error: unknown) => {
-      // The marker may exist now, and stops the old generation.
+      // The outcome is unknown: the marker may have been created, and then stops the old generation.
       throw withOutcome(error, "unknown");
     });
     if (winner.peerId === peerId && winner.id === id) return;
@@ -377,7 +410,10 @@ export class Founder {
   }
 }
 
-/** The newest revision that the target has when a cluster goes back. For a running cluster, call this after the seal. */
+/**
+ * The newest revision in the backup target before a `recover --to` takes effect. For a running cluster, call this after
+ * the seal.
+ */
 export function newestRevisionBefore(founding: Extract<Founding, RecoveryPlan>, own: OwnData | undefined): number {
   if (founding.kind === "going back" && own?.kind === "running") return own.raftHost.machine.revision;
   return founding.kind === "recovery"
@@ -389,7 +425,7 @@ export function cancelled(why: string): StoreError {
   return new StoreError("CANCELLED", { message: `quorate: nothing was changed, because ${why}` });
 }
 
-/** The first command of the generation, whose founder gets this id. */
+/** The first command in the log of the new generation. `founder` is the id of its only member. */
 export function foundCommand(
   founding: Founding,
   founder: MemberId,
@@ -430,7 +466,7 @@ async function fromMember<T>(
   }
 }
 
-/** Ends at once when the signal aborts, even if the source hangs. */
+/** Passes the chunks on, but throws at once when the signal aborts, even if the source hangs. */
 async function* until<T>(
   signal: AbortSignal,
   chunks: AsyncGenerator<T, void, undefined>,

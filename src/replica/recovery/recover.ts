@@ -38,12 +38,18 @@ import {
 } from "./recovery-rules.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 
-/** The default TTL of a lock, plus the time that an old leader needs to see a new generation in the target. */
+/**
+ * For how long a recovered cluster grants no lock, by default: the default TTL of a lock, plus the time that an old
+ * leader needs to see the new generation in the backup target.
+ */
 const LOCK_DELAY_MS = 10_000 + LEADER_POLL_MS;
-/** `recover` waits this long for a reason against it to go away. A leader and its links outlive a quorum by seconds. */
+/**
+ * How long `recover` waits for a reason against it to go away, before it refuses. A leader and its links outlive a
+ * quorum by seconds.
+ */
 const RECOVER_WAIT_MS = 5_000;
 const RETRY_MS = 250;
-/** Before it goes back, a leader waits this long until the target has its writes. */
+/** For `recover --to`, the leader waits this long for the backup target to get its latest writes. */
 const CATCH_UP_MS = 30_000;
 /** An upload that was in flight when a leader died may be seen this much later. */
 const LATE_UPLOAD_MS = 2_000;
@@ -56,14 +62,20 @@ export interface RecoveringReplica {
   readonly log: Logger;
   readonly founder: Founder;
   data(): OwnData | undefined;
-  /** Throws `STOPPED` if the replica closes, and `CANCELLED` if the caller no longer waits. */
+  /**
+   * The replica's facts as of now. Throws `STOPPED` if the replica closes, and `CANCELLED` if the caller no longer
+   * waits.
+   */
   currentFacts(): [ReplicaFacts, Search];
-  /** Ends early if the replica stops. */
+  /** Sleeps for `ms`. Resolves early if the replica stops. */
   pause(ms: number): Promise<unknown>;
-  /** Resolves when the first member of the generation runs. */
+  /** Founds the generation on this replica. Resolves when its first member runs. */
   found(founding: Founding): Promise<void>;
   forward(peerUrl: string, request: RecoveryRequest): Promise<Recovery>;
-  /** Asks through the backup target whether a leader of this generation, or of a later one, answers. */
+  /**
+   * Puts a request into the backup target, and returns whether a leader of this generation, or of a later one, responds
+   * to it.
+   */
   isLeaderAlive(generation: number): Promise<boolean>;
 }
 
@@ -78,10 +90,12 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
   const { clock, founder } = replica;
   const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
   let contents = await read(founder, named);
-  // The call sticks to this generation, so that two calls at the same time claim the same successor.
+  // The call replaces only the generation that is the newest now. So two calls at the same time compete for the same
+  // marker, and only one succeeds.
   const generation = contents && newestGeneration(contents);
   if (contents !== undefined) {
-    // First the reasons that need no wait.
+    // Check the replica's own reasons against a recovery first, because asking through the target for a live leader
+    // takes long.
     await waitOutObjections(replica, contents);
     await requireSilence(replica, contents, hasAskedLeader);
     contents = await read(founder, generation);
@@ -90,7 +104,7 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
   const verified = new Set<string>();
   for (;;) {
     await waitOutObjections(replica, contents);
-    // Again, because the founding must begin without an await in between.
+    // Check the reasons against a recovery once more. The founding must begin with no `await` after this check.
     const [facts, search] = replica.currentFacts();
     const sources = recoverySourcesOf(facts, search, founder.withoutCorrupt(contents));
     if (isObjection(sources)) throw refusal(sources.why);
@@ -119,7 +133,10 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
   }
 }
 
-/** No replica can tell which history is the original's. So the operator must choose. */
+/**
+ * The text with which `recover` refuses if the backup target has two histories. No replica can tell which is the
+ * original's, so the operator must choose.
+ */
 function whyNotChosen(newest: Backup, other: Backup, { rollback }: RecoveryPlan): string {
   const sentences = [twoHistories(newest, other)];
   if (rollback !== undefined) {
@@ -131,7 +148,10 @@ function whyNotChosen(newest: Backup, other: Backup, { rollback }: RecoveryPlan)
   return sentences.join(". ");
 }
 
-/** `recover --to`. The leader does it if there is one. Otherwise it is a recovery from the chosen backup. */
+/**
+ * Carries out `recover --to`. If the cluster has a leader, the leader does it. Otherwise it is a recovery from the
+ * chosen backup.
+ */
 async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: Moment): Promise<Recovery> {
   const contents = await read(replica.founder, request.generation);
   if (contents === undefined) throw refusal("only a cluster with the option backup can go back");
@@ -142,14 +162,17 @@ async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: 
     if (request.isForwarded === true) throw refusal(NEW_LEADER);
     return replica.forward(leader.peerUrl, { ...request, generation });
   }
-  // Writes up to such a moment would be lost. And a wrong time zone is likely.
+  // Refuse a time in the future: the writes until then would be lost, and a wrong time zone is the likely cause.
   if ("time" in to && to.time > replica.clock.wallNow()) throw refusal("that moment is in the future");
   const uploadedRevision = isLeader(facts) ? await uploadUpTo(replica, to) : undefined;
   if (uploadedRevision === undefined) await requireSilence(replica, contents, request.hasAskedLeader === true);
   return foundAt(replica, to, { ...request, generation }, uploadedRevision);
 }
 
-/** `uploadedRevision` is set for a leader, which has uploaded its writes up to there. */
+/**
+ * Founds the next generation from the backup at the moment `to`. `uploadedRevision` is set if this replica leads the
+ * running cluster, and has uploaded its writes up to that revision.
+ */
 async function foundAt(
   replica: RecoveringReplica,
   to: Moment,
@@ -171,7 +194,7 @@ async function foundAt(
     other,
     mayLackWrites: isNewest && !mustSeal && mayHaveLeader(contents),
   };
-  // The founding must begin without an await in between.
+  // Take the facts now. The founding must begin with no `await` after they are checked.
   const [facts, search] = replica.currentFacts();
   const sources = mustSeal ? recoverySourcesOfLeader(facts, contents) : recoverySourcesOf(facts, search, contents);
   if (isObjection(sources)) throw refusal(sources.why);
@@ -188,7 +211,10 @@ async function foundAt(
   return { ...recovery, ...undoOf(chosen, newestRevisionBefore(founding, own)) };
 }
 
-/** The state at the moment, with an intact chain. */
+/**
+ * Finds the backed-up state at the moment `to`, and reads its chain of backups to make sure that it is intact. Refuses
+ * if there is none.
+ */
 async function verifiedAt(
   founder: Founder,
   to: Moment,
@@ -209,7 +235,10 @@ function leaderOf({ peers, view, isOver }: ReplicaFacts): Report | undefined {
   return isOver || view?.leader === undefined ? undefined : peers.find(({ id }) => id === view.leader);
 }
 
-/** Returns when the replica has a leader, or no reason against a recovery. An election is neither. */
+/**
+ * Waits until the cluster has a leader, or is down so that a recovery is allowed. During an election, neither is true.
+ * Refuses if that lasts.
+ */
 async function waitForLeaderOrLoss(replica: RecoveringReplica, contents: Contents): Promise<ReplicaFacts> {
   const { clock } = replica;
   for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
@@ -221,7 +250,10 @@ async function waitForLeaderOrLoss(replica: RecoveringReplica, contents: Content
   }
 }
 
-/** For the leader. The moment may be more recent than its last upload. Returns the revision that is uploaded now. */
+/**
+ * For the leader: uploads its latest writes, because the moment `to` may be after its last upload. Returns the revision
+ * up to which the backups now reach.
+ */
 async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<number> {
   const { clock } = replica;
   const own = replica.data();
@@ -238,7 +270,7 @@ async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<numbe
   return revision;
 }
 
-/** Refuses if the target has a later generation than this one. */
+/** Reads the backup target. Refuses the recovery if the target has a later generation than `generation`. */
 async function read(founder: Founder, generation: number | undefined): Promise<Contents | undefined> {
   const contents = await founder.read();
   const newest = contents === undefined ? 0 : newestGeneration(contents);
@@ -246,7 +278,7 @@ async function read(founder: Founder, generation: number | undefined): Promise<C
   return contents;
 }
 
-/** Refuses unless all reasons against a recovery go away soon. */
+/** Waits a few seconds for all reasons against a recovery to go away, and refuses the recovery if one remains. */
 async function waitOutObjections(replica: RecoveringReplica, contents: Contents | undefined): Promise<void> {
   const { clock } = replica;
   for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {

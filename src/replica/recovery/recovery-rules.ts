@@ -1,4 +1,4 @@
-/** What a replica makes of the operator's commands `bootstrap` and `recover`, as pure functions. */
+/** Decides whether a replica obeys the operator's commands `bootstrap` and `recover`, as pure functions. */
 import { mayVote } from "../../autopilot/decide.ts";
 import { type ClusterView, isSameCluster, type Report } from "../../autopilot/report.ts";
 import { type Contents, newestUpload } from "../../backup/catalog.ts";
@@ -23,13 +23,18 @@ export function refusal(why: string): StoreError {
   return badConfig(`cannot recover the cluster: ${why}`);
 }
 
-/** The outcome of a failed step is not that of the whole founding. */
+/**
+ * Returns the error with another outcome. The outcome of one failed step may differ from that of the whole founding.
+ */
 export function withOutcome(error: unknown, outcome: Outcome): unknown {
   if (!StoreError.is(error) || error.outcome === outcome) return error;
   return new StoreError(error.code, { outcome, message: error.message, details: error.details, cause: error });
 }
 
-/** For `bootstrap`: why the replica must not obey it. Undefined while the replica does not know yet. */
+/**
+ * Whether the replica may obey the command `bootstrap`. The result's `objection` says why not, or is undefined if it
+ * may. The result itself is undefined while the replica does not know yet.
+ */
 export function objectionToBootstrap(
   facts: ReplicaFacts,
   search: Search,
@@ -54,7 +59,7 @@ export interface Objection {
 const objection = (why: string): Objection => ({ kind: "other", why });
 export const isObjection = (result: RecoverySources | Objection): result is Objection => "why" in result;
 
-/** For `recover`: why the replica must not obey it, or else what is left of the cluster. */
+/** The copies of the data from which `recover` can choose, or else why the replica must not recover now. */
 export function recoverySourcesOf(
   facts: ReplicaFacts,
   search: Search,
@@ -65,7 +70,8 @@ export function recoverySourcesOf(
   if (!isResting(state)) return objection(`${config.name} is ${busyWith(own)}`);
   if (discovery?.value === undefined && discovery?.failure !== undefined) return objection(search.failure!);
   if (!search.isComplete) return objection("not all replicas have been asked yet");
-  // Backups that were copied to a new target have no marker.
+  // A replica without a cluster takes the cluster id from the marker. Backups that were copied to a new target have no
+  // marker, so it draws a new id for them.
   const id = cluster?.id ?? contents?.marker?.id ?? (contents && newestUpload(contents) ? config.candidate : undefined);
   if (id === undefined) return objection("no replica has data, and there is no backup");
   if ((contents?.marker?.id ?? id) !== id) return objection("the backup target belongs to another cluster");
@@ -94,7 +100,9 @@ export function recoverySourcesOf(
   };
 }
 
-/** For going back with a running cluster: why its leader must not, or else what it knows. */
+/**
+ * For `recover --to` in a running cluster: what the leader knows of the cluster, or else why it must not go back now.
+ */
 export function recoverySourcesOfLeader(
   facts: ReplicaFacts,
   contents: Contents | undefined,
@@ -109,7 +117,10 @@ export function recoverySourcesOfLeader(
 
 const busyWith = ({ isFounding }: Report): string => (isFounding ? "founding the next generation" : "opening its data");
 
-/** A leader counts even if this replica cannot reach its followers, because it steps down without a quorum. */
+/**
+ * Why the cluster must not be recovered: it still has a quorum, or a later generation exists. A leader counts as a
+ * quorum even if this replica cannot reach its followers, because a leader without a quorum steps down.
+ */
 export function objectionToRecovery(facts: ReplicaFacts, search: Search): Objection | undefined {
   const { views, isOver, successor } = facts;
   if (successor !== undefined) return objection(`generation ${successor.generation} exists already`);
@@ -131,7 +142,9 @@ export function uploadOverdueAt({ uploads, member, config }: ReplicaFacts): numb
   return uploads.arrivedAt + Math.max(OVERDUE_MS_MIN, 1.5 * config.backupIntervalMs);
 }
 
-/** This replica's own data, once its cluster has stopped. */
+/**
+ * This replica's own data as a source for a new generation. Undefined while its cluster serves, or if it has no data.
+ */
 export function ownSource(facts: ReplicaFacts): Source | undefined {
   const { member, ownView } = facts;
   return member !== undefined && member.phase !== "running"

@@ -10,35 +10,50 @@ import { isLeader, LEADER_POLL_MS, SEARCH_INTERVAL_MS } from "../search.ts";
 import { hasData, isResting } from "../state.ts";
 import type { RecoveryRequest } from "../status.ts";
 
-/** What a poll of the target may take beyond its interval. */
+/** How much later than its interval a replica's poll of the backup target may end. */
 const POLL_DELAY_MS = 3 * SEARCH_INTERVAL_MS;
-/** Other replicas leave a leader this much time to answer, so that one of its polls may fail. */
+/**
+ * How long replicas without a leader leave a request in the backup target unanswered, so that a live leader can answer
+ * first. It is two of the leader's polls, because one may fail.
+ */
 export const LEADER_WAIT_MS: number = 2 * LEADER_POLL_MS;
-/** A replica without data waits longer, because it may not reach a replica that has some. */
+/**
+ * How long a replica without data leaves a request unanswered. It waits longer than a replica with data, which it may
+ * not reach, and which should answer first.
+ */
 const EMPTY_WAIT_MS = LEADER_WAIT_MS + POLL_DELAY_MS;
-/** A leader goes back only after two reads. So for such a request, the others wait for one more. */
+/**
+ * How much longer the other replicas leave a request with `--to` unanswered. A leader carries out such a request only
+ * after it has read it twice.
+ */
 export const SECOND_READ_MS: number = LEADER_POLL_MS;
-/** Two reads show that the sender still waits only if they are at most this far apart. */
+/**
+ * If a request's age has grown between two reads, its sender still waits. That holds only if the reads are at most this
+ * far apart.
+ */
 export const FRESH_MS: number = LEADER_POLL_MS + POLL_DELAY_MS;
 
 export interface TargetRequest {
-  /** Random. */
+  /** Identifies the request. The sender draws it at random. */
   readonly id: string;
   /** The newest generation that the sender has seen in the target. */
   readonly generation: number;
-  /** For how long the sender has waited and rewritten it. A pause of the sender does not count. */
+  /**
+   * For how long the sender has waited, and has kept rewriting the request. A pause of the sender's process does not
+   * count.
+   */
   readonly ageMs: number;
-  /** Undefined if the sender only asks whether a leader is alive. */
+  /** The options of `recover`. Undefined if the sender only asks whether a leader is alive. */
   readonly options?: Pick<RecoveryRequest, "to" | "dryRun" | "lockDelayMs"> | undefined;
 }
 
-/** An earlier read of a request. */
+/** What a replica saw when it last read the request in the backup target. */
 export interface EarlierRead extends Pick<TargetRequest, "id" | "ageMs"> {
   /** When the read began, by the reader's monotonic clock. */
   readonly at: number;
 }
 
-/** The role in which a replica may answer a request. */
+/** The role in which a replica may answer a request in the backup target. A bystander never answers. */
 export type RequestRole =
   | { readonly kind: "leader"; readonly generation: number }
   | { readonly kind: "leaderless"; readonly hasData: boolean }
@@ -57,7 +72,10 @@ export function requestRoleOf(facts: ReplicaFacts): RequestRole {
   return { kind: "leaderless", hasData: hasData(state) };
 }
 
-/** Before it refuses a request or carries it out, the replica must still take it. Only one replica can. */
+/**
+ * What a replica should do with a request in the backup target. Before it refuses the request or carries it out, it
+ * must still take it, with a create-if-absent that only one replica can win.
+ */
 export function stepFor(
   request: TargetRequest,
   earlier: EarlierRead | undefined,
@@ -69,7 +87,7 @@ export function stepFor(
   const isAwaited = earlier?.id === id && ageMs > earlier.ageMs && now - earlier.at <= FRESH_MS;
   const goesBack = options?.to !== undefined;
   if (role.kind === "leader") {
-    // A leader of an earlier generation is about to find out that it is superseded.
+    // A leader of an earlier generation does not answer. It is about to find out that it is superseded.
     if (role.generation < generation) return "wait";
     if (!goesBack) return "refuse";
     return isAwaited || options.dryRun === true ? "carry out" : "wait";

@@ -34,15 +34,21 @@ const echoName = (id: string): string => `recoveries/${id}-echo`;
 const resultName = (id: string): string => `recoveries/${id}-result`;
 const WITHDRAWN = "withdrawn\n";
 
-/** How often the sender, and then the replica that has taken the request, show that they are still there. */
+/**
+ * How often the sender of a request, and then the replica that has taken it, write to the backup target to show that
+ * they still run.
+ */
 const HEARTBEAT_MS = 1_000;
-/** The command withdraws its request if no replica has taken it by then. */
+/** The command withdraws its request if no replica has taken it within this time. */
 const EXPIRY_MS = 60_000;
 /** The sender gives up if the replica that has taken the request shows no sign of life for this long. */
 const SILENCE_MS = 30_000;
-/** The replica gives up first: this long after the last heartbeat that the sender has echoed. */
+/**
+ * The replica that has taken a request gives up this long after the last heartbeat that the sender has echoed. It is
+ * shorter than `SILENCE_MS`, so the replica gives up before the sender does.
+ */
 const GIVE_UP_MS = 20_000;
-/** After it has withdrawn a request that is taken, the sender waits this long for the result. */
+/** If the sender withdraws a request that a replica has already taken, it waits this long for the replica's result. */
 const WITHDRAWAL_MS = 15_000;
 const QUESTION_ATTEMPTS = 4;
 
@@ -53,8 +59,9 @@ type Result =
 type SenderWorld = Pick<World, "clock" | "random">;
 
 /**
- * For the command line. Throws the errors of `Node.recover`, and `TIMEOUT` if no replica answers. Unless the outcome is
- * "unknown", the request has no effect later. `signal` withdraws the request. That throws `CANCELLED`, unless it comes too late.
+ * Implements `quorate recover URL`: puts a request into the backup target, and waits for a replica's result. Throws the
+ * errors of `Node.recover`, and `TIMEOUT` if no replica answers. Unless the outcome is "unknown", the request has no
+ * effect later. `signal` withdraws the request. That throws `CANCELLED`, unless it comes too late.
  */
 export async function recoverThroughTarget(
   world: SenderWorld & Pick<World, "checksum">,
@@ -77,7 +84,7 @@ function withdrawn(): StoreError {
   return new StoreError("CANCELLED", { message: "quorate: the request was withdrawn, so nothing was changed" });
 }
 
-/** Sends one request. The signal withdraws it. */
+/** Sends one request through the backup target. An abort of the signal withdraws the request. */
 class Sender {
   readonly #clock: World["clock"];
   readonly #catalog: Catalog;
@@ -96,7 +103,10 @@ class Sender {
     this.#request = { id: toHex(random.bytes(8)), ...request };
   }
 
-  /** If it returns false or throws, no replica takes the request any more, unless the outcome is "unknown". */
+  /**
+   * Offers the request for up to `limitMs`, and returns whether a replica has taken it. If this returns false or
+   * throws, no replica can take the request later, unless the error's outcome is "unknown".
+   */
   async isTakenWithin(limitMs: number): Promise<boolean> {
     const { id } = this.#request;
     let failure: unknown;
@@ -106,13 +116,13 @@ class Sender {
     const taken = await this.#catalog.createText(takenName(id), WITHDRAWN).catch((error: unknown) => {
       throw withOutcome(error, "unknown");
     });
-    // A request that stays is harmless, because it is taken.
+    // Ignore a failure to delete the request. It is marked as taken or withdrawn, so no replica acts on it again.
     await this.#remove().catch(() => {});
     if (taken === WITHDRAWN && failure !== undefined) throw failure;
     return taken !== WITHDRAWN;
   }
 
-  /** Keeps the request in the target until it is taken, or the time is up. */
+  /** Keeps rewriting the request in the backup target, until a replica takes it, or the time is up. */
   async #offer(limitMs: number): Promise<void> {
     const { id } = this.#request;
     const write = (ageMs: number): Promise<void> =>
@@ -124,11 +134,13 @@ class Sender {
       const writtenAt = this.#clock.now();
       await unlessAborted(sleep(this.#clock, HEARTBEAT_MS), this.#signal, withdrawn);
       if ((await this.#catalog.text(takenName(id))) !== undefined) return;
-      // The age must be the time for which a leader could see this request.
+      // Give up if another request has replaced this one. The age must count only time in which a leader could see this
+      // request.
       if ((await readRequest(this.#catalog))?.id !== id)
         throw refusal("another recovery is requested at the same time");
       if (this.#clock.now() - sentAt >= limitMs) return;
-      // A leader that goes back must see the age grow. So a pause must not use up the time that the others leave it.
+      // Count at most two heartbeats of a pause. A leader must see the age grow before it goes back in time, and a
+      // pause must not use up the time in which the other replicas leave the request to it.
       ageMs += Math.min(2 * HEARTBEAT_MS, Math.round(this.#clock.now() - writtenAt));
       await write(ageMs);
     }
@@ -138,7 +150,10 @@ class Sender {
     if ((await readRequest(this.#catalog))?.id === this.#request.id) await this.#catalog.deleteText(REQUEST);
   }
 
-  /** A recovery copies all data, so only silence ends the wait. */
+  /**
+   * Waits for the result from the replica that has taken the request. A recovery copies all data, so the wait has no
+   * fixed limit: it times out only if the replica's heartbeats stop.
+   */
   async result(): Promise<Recovery> {
     const { id } = this.#request;
     const read = (name: string): Promise<string | undefined> => this.#catalog.text(name).catch(() => undefined);
@@ -158,7 +173,10 @@ class Sender {
     throw new StoreError("TIMEOUT", { outcome: "unknown", message });
   }
 
-  /** Tells the replica that has taken the request to give up. If it has sent its claim already, this returns the recovery. */
+  /**
+   * Tells the replica that has taken the request to give up, and throws `CANCELLED`. If the replica has already tried
+   * to create the marker, it goes on, and this returns the recovery.
+   */
   async #withdrawTaken(): Promise<Recovery> {
     const { id } = this.#request;
     for (
@@ -166,7 +184,7 @@ class Sender {
       this.#clock.now() < deadline;
       await sleep(this.#clock, HEARTBEAT_MS / 2)
     ) {
-      // Again each time, because an earlier echo may arrive late.
+      // Write the withdrawal in each round, because an earlier echo may arrive late, and overwrite it.
       await this.#catalog.putText(echoName(id), WITHDRAWN).catch(() => {});
       const result = await this.#catalog.text(resultName(id)).catch(() => undefined);
       if (result === undefined) continue;
@@ -182,21 +200,23 @@ class Sender {
 }
 
 export interface RequestsOptions extends Pick<World, "clock" | "random" | "checksum" | "log"> {
-  /** That of the replica. */
+  /** The replica's name. */
   readonly name: string;
   readonly target: BackupTarget;
   readonly requestRole: () => RequestRole;
-  /** The signal aborts when the sender may no longer wait. */
+  /**
+   * Carries out a request on this replica. The signal aborts when the sender has withdrawn it, or may no longer wait.
+   */
   readonly recover: (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
 }
 
-/** A replica's end. */
+/** The replica's side of requests in the backup target: it polls for them, and answers them. */
 export class RecoveryRequestHandler {
   readonly #options: RequestsOptions;
   readonly #catalog: Catalog;
   #isReading = false;
   #last: EarlierRead | undefined;
-  /** When a read last found a new request, or a new age. */
+  /** When a read last found a new request, or a request whose age had changed. */
   #changedAt = 0;
   /** The id of the last request that this replica has tried to take. */
   #tried: string | undefined;
@@ -206,7 +226,10 @@ export class RecoveryRequestHandler {
     this.#catalog = new Catalog(options, options.target);
   }
 
-  /** Looks for a request. The replica's own reads of the target report its failures. */
+  /**
+   * Looks for a request in the backup target, and answers it if this replica should. Ignores errors, because the
+   * replica's other reads of the target report them.
+   */
   poll(): void {
     if (this.#isReading) return;
     this.#isReading = true;
@@ -217,7 +240,10 @@ export class RecoveryRequestHandler {
       });
   }
 
-  /** Whether a leader of this generation, or of a later one, answers. Throws `UNAVAILABLE`, `BAD_CONFIG` or `CANCELLED`. */
+  /**
+   * Puts a request into the backup target, and returns whether a leader of this generation, or of a later one, responds
+   * to it. Throws `UNAVAILABLE`, `BAD_CONFIG` or `CANCELLED`.
+   */
   async isLeaderAlive(generation: number, signal: AbortSignal): Promise<boolean> {
     const { clock } = this.#options;
     for (let attempt = 1; ; attempt++) {
@@ -225,7 +251,8 @@ export class RecoveryRequestHandler {
         if (await this.#isOtherUnanswered(generation)) return false;
         return await new Sender(this.#options, this.#catalog, { generation }, signal).isTakenWithin(LEADER_WAIT_MS);
       } catch (error) {
-        // A command may have displaced the question, or one call has failed. Neither is worth a whole download.
+        // Retry: an operator's request may have replaced this one, or one call of the target has failed. To give up
+        // would waste a founder's whole download.
         if (attempt === QUESTION_ATTEMPTS || StoreError.is(error, "CANCELLED")) throw withOutcome(error, "rejected");
       }
       await sleep(clock, HEARTBEAT_MS);
@@ -233,8 +260,8 @@ export class RecoveryRequestHandler {
   }
 
   /**
-   * The target holds only one request, so this waits while another sender keeps one there. Returns true if no leader has
-   * answered that one in time, which makes a question needless.
+   * Waits while another sender keeps its request in the backup target, which holds only one. Returns true if no leader
+   * has answered that request in time. This replica then knows that no leader is alive, without asking itself.
    */
   async #isOtherUnanswered(generation: number): Promise<boolean> {
     const { clock } = this.#options;
@@ -255,13 +282,19 @@ export class RecoveryRequestHandler {
     this.#catalog.abort();
   }
 
-  /** With slow listings, two polls are too far apart to show that the sender waits. So this reads on while the request changes. */
+  /**
+   * Reads the request each second while it keeps changing. With slow listings, the regular polls are too far apart to
+   * show that the sender still waits.
+   */
   async #pollWhileChanging(): Promise<void> {
     const { clock } = this.#options;
     while ((await this.#read()) && clock.now() - this.#changedAt < FRESH_MS) await sleep(clock, HEARTBEAT_MS);
   }
 
-  /** Returns whether there is a request that this replica may take later. */
+  /**
+   * Reads the request once, and takes it if this replica should answer it now. Returns whether there is a request that
+   * this replica may take later.
+   */
   async #read(): Promise<boolean> {
     const { clock, random, name, requestRole } = this.#options;
     const at = clock.now();
@@ -275,7 +308,8 @@ export class RecoveryRequestHandler {
     const step = stepFor(request, earlier, own, clock.now());
     if (step === "wait") return own.kind !== "bystander";
     const claim = `${name} ${toHex(random.bytes(8))}\n`;
-    // If only the response is lost, the request is taken, and nobody else can answer it.
+    // Retry, because the create may have succeeded although its response was lost. The request is then taken, and no
+    // other replica can answer it.
     const winner = await this.#retried(FRESH_MS, () => this.#catalog.createText(takenName(id), claim));
     this.#tried = id;
     if (winner !== claim) return false;
@@ -288,7 +322,10 @@ export class RecoveryRequestHandler {
     return false;
   }
 
-  /** Never throws. */
+  /**
+   * Runs `work` for a request that this replica has taken, sends heartbeats meanwhile, and writes the result to the
+   * backup target. Never throws.
+   */
   async #respond(
     id: string,
     claim: string,
@@ -297,7 +334,8 @@ export class RecoveryRequestHandler {
   ): Promise<void> {
     const { clock } = this.#options;
     const call = new AbortController();
-    // Each heartbeat has this replica's time. Its echo shows that the sender has waited until then, and waits on.
+    // `awaitedAt` is the last time at which the sender is known to have waited. Each heartbeat has this replica's time,
+    // and the sender echoes it only while it waits.
     let awaitedAt = readAt;
     const beat = async (): Promise<void> => {
       await this.#catalog.putText(takenName(id), `${claim}${Math.floor(clock.now())}\n`);
@@ -338,7 +376,10 @@ function failureOf(cause: unknown): Result {
   return { error: { code, outcome, message: messageOf(cause), ...(isBackupTarget && { isBackupTarget }) } };
 }
 
-/** Undefined if there is none, or if it is malformed. `recover` checks the options. */
+/**
+ * Reads the request in the backup target. Undefined if there is none, or if it is malformed. Its options are not
+ * validated here, but by `recover`.
+ */
 async function readRequest(catalog: Catalog): Promise<TargetRequest | undefined> {
   const { id, generation, ageMs, options } = objectIn(await catalog.text(REQUEST));
   const hasNumbers = [generation, ageMs].every((each) => count.validate(each) === undefined);
@@ -359,7 +400,7 @@ function decodeResult(text: string): Recovery {
   throw new StoreError("INTERNAL", { outcome: "unknown", message: "quorate: the result of the request is malformed" });
 }
 
-/** Empty unless the text is a JSON object. */
+/** Parses a JSON object. Returns an empty object for any other text. */
 function objectIn(text: string | undefined): Record<string, unknown> {
   try {
     const value: unknown = JSON.parse(text ?? "{}");
