@@ -73,6 +73,9 @@ export interface SubmitOptions extends ProposeOptions {
   readonly user: number | undefined;
 }
 
+/** While this returns an error, all calls fail with it, because another cluster may have newer writes. Raft goes on. */
+type Fence = () => StoreError | undefined;
+
 export class RaftHost {
   readonly id: MemberId;
   /**
@@ -104,11 +107,17 @@ export class RaftHost {
   readonly #bootstrapped = deferred<void>();
   /** Where the other members reach this one. Undefined if it does not listen. */
   peerUrl: string | undefined;
-  /** While this returns an error, all calls fail with it, because another cluster may have newer writes. Raft goes on. */
-  fence: (() => StoreError | undefined) | undefined;
+  readonly #fence: Fence | undefined;
 
   /** The member takes no part in consensus before `start`. */
-  constructor(world: OwnedWorld, options: CheckedRaftHostOptions, timings: Timings, opened: OpenedMember) {
+  constructor(
+    world: OwnedWorld,
+    options: CheckedRaftHostOptions,
+    timings: Timings,
+    opened: OpenedMember,
+    fence?: Fence,
+  ) {
+    this.#fence = fence;
     const { memberId, clusterId, incarnation } = opened.dir.identity;
     this.id = memberId;
     this.peerClusterId = clusterId;
@@ -238,7 +247,7 @@ export class RaftHost {
 
   /** The next generation may have newer writes, so even reads must fail. */
   get #endOfGeneration(): StoreError | undefined {
-    return endOf(this.machine.generation) ?? this.fence?.();
+    return endOf(this.machine.generation) ?? this.#fence?.();
   }
 
   /** The last entry of the log. It need not be committed. */

@@ -8,7 +8,7 @@ import { deferred, type Waiter } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import { type Clock, OwnedClock } from "../platform/clock.ts";
-import { limitsOf } from "../platform/limits.ts";
+import { type Limits, limitsOf } from "../platform/limits.ts";
 import type { Logger } from "../platform/log.ts";
 import type {
   CallOptions,
@@ -34,7 +34,7 @@ import { MemoryBudget } from "../transport/memory-budget.ts";
 import { SharedWindow } from "../transport/shared-window.ts";
 import { Authenticator } from "./auth/authenticator.ts";
 import { Authorizer } from "./auth/authorizer.ts";
-import { AutoCompactor, parseRetention } from "./background/compactor.ts";
+import { AutoCompactor, parseRetention, type Retention } from "./background/compactor.ts";
 import { CorruptionCheck } from "./background/corruption-check.ts";
 import { LeaseExpirer } from "./background/lease-expiry.ts";
 import { Publisher } from "./background/publisher.ts";
@@ -109,6 +109,8 @@ export class Server implements Service {
   readonly #responder: Responder;
   readonly #dispatcher: Dispatcher;
   readonly #authenticator: Authenticator;
+  readonly #leaseExpirer: LeaseExpirer;
+  readonly #snapshots: SnapshotSessions;
   readonly #leases: PrimaryLessorService;
   readonly #publisher: Publisher;
   readonly #watches: Watches;
@@ -163,7 +165,7 @@ export class Server implements Service {
         clock.end();
         throw failure ?? error;
       }));
-    const server = new Server(owned, options, metrics, new RaftHost(owned, options, metrics, opened), world.autopilot);
+    const server = new Server(owned, options, metrics, opened, world.autopilot);
     try {
       if (failure !== undefined) throw failure;
       await server.#start();
@@ -175,14 +177,16 @@ export class Server implements Service {
     }
   }
 
+  /** Creates the member's components. A callback may use a component that is created later. */
   private constructor(
     world: OwnedWorld,
     options: CheckedOptions,
     metrics: MetricsSink,
-    raftHost: RaftHost,
+    opened: OpenedMember,
     autopilot: AutopilotHooks | undefined,
   ) {
-    const { clock, log } = world;
+    const { clock, log, random } = world;
+    const raftHost = new RaftHost(world, options, metrics, opened, autopilot && (() => this.#fence()));
     const requestTimeoutMs = options.requestTimeoutMs ?? 5_000 + 2 * options.electionTimeoutMs;
     this.#raftHost = raftHost;
     this.#autopilot = autopilot;
@@ -193,120 +197,184 @@ export class Server implements Service {
     this.log = log;
     this.requestTimeoutMs = requestTimeoutMs;
 
-    this.#authenticator = new Authenticator({ ...world, ...options, raftHost });
-
-    // All components get this object. Each one's option type says which fields it uses.
-    const deps = {
-      ...world,
-      ...options,
-      limits: limitsOf(world),
-      raftHost,
-      authenticator: this.#authenticator,
-      budget: new MemoryBudget(options.maxClientMemoryBytes, () => raftHost.machine.users.isEnabled),
-      requestTimeoutMs,
-      maxMessageBytes: options.maxRequestBytes + REQUEST_OVERHEAD,
-    };
+    const limits = limitsOf(world);
+    const maxMessageBytes = options.maxRequestBytes + REQUEST_OVERHEAD;
     const retention = parseRetention(options.autoCompactionMode, options.autoCompactionRetention);
-    const leaseExpirer = new LeaseExpirer(deps);
-    const leases = (this.#leases = new PrimaryLessorService(deps, leaseExpirer));
-    const quota = (this.#quota = new QuotaEnforcer({ ...deps, notifyWatchers: () => this.#watches.notifyAll() }));
-    const snapshots = new SnapshotSessions(deps);
-    const { backup } = options;
-    if (autopilot !== undefined) raftHost.fence = () => this.#fence();
-    if (autopilot !== undefined && backup !== undefined) {
-      const { onTargetRead: onChange, start, origin } = autopilot;
-      const stateHashAt = (index: number): string | undefined => this.backups!.stateHashAt(index);
-      const onStop = (error: StoreError): void => {
-        this.#locks.end(error);
-        this.#watches.end(error);
-      };
-      this.targetGuard = new TargetGuard({ ...deps, backup, start, stateHashAt, onChange, onStop });
-      this.backups = new Backups({ ...deps, backup, guard: this.targetGuard, origin });
-    }
-    const { targetGuard: guard, backups } = this;
-    this.#listeners = new Listeners(this, deps);
-    this.#publisher = new Publisher({ ...deps, clientUrls: () => this.#listeners.urls });
-    this.#locks = new LockService({
-      ...deps,
-      isOwn: ({ proposer, incarnation }) => proposer === raftHost.id && incarnation === raftHost.incarnation,
+    const budget = new MemoryBudget(options.maxClientMemoryBytes, () => raftHost.machine.users.isEnabled);
+    const isLeaderless = (): boolean => this.isWithoutLeader;
+
+    this.#authenticator = new Authenticator({ ...world, ...options, raftHost });
+    this.#leaseExpirer = new LeaseExpirer({ ...options, clock, raftHost });
+    this.#leases = new PrimaryLessorService({ clock, raftHost }, this.#leaseExpirer);
+    this.#quota = this.#createQuota(world, options, limits);
+    this.#snapshots = new SnapshotSessions({ clock, random, raftHost });
+    [this.targetGuard, this.backups] = this.#createBackups(world, options, limits);
+    this.#listeners = new Listeners(this, { ...world, ...options, maxMessageBytes, budget });
+    this.#publisher = new Publisher({ ...world, ...options, raftHost, clientUrls: () => this.#listeners.urls });
+    this.#locks = this.#createLocks(limits);
+    this.#inProcessWindow = new SharedWindow(clock);
+    this.#watches = this.#createWatches(world, options, retention, maxMessageBytes);
+    this.#status = new MemberStatus({ clock, raftHost, quota: this.#quota });
+    this.#lockDelay = new LockDelay({ raftHost, clock, isLeaderless });
+    this.#quotaDelay = new QuotaDelay({ raftHost, clock, isLeaderless }, this.#quota);
+    this.#startDelay =
+      this.targetGuard && new StartDelay({ raftHost, clock, isLeaderless }, this.targetGuard.rollbackCheck);
+    this.#corruptionCheck = this.#createCorruptionCheck(options);
+    this.#stats = this.#createStats(world, options, metrics);
+    const scheduler = new ReadScheduler(clock, budget);
+    this.#reads = new ReadBudget({ clock, scheduler, limits });
+    this.#observers = this.#createObservers(options, retention);
+    this.#responder = new Responder(raftHost, scheduler, () => this.#quota.explainAlarm());
+    this.#members = new MemberService({ raftHost, responder: this.#responder, clock, random });
+    this.#dispatcher = this.#createDispatcher(world, options, limits, metrics);
+  }
+
+  #createQuota(world: OwnedWorld, options: CheckedOptions, limits: Limits): QuotaEnforcer {
+    const notifyWatchers = (): void => this.#watches.notifyAll();
+    return new QuotaEnforcer({ ...world, ...options, raftHost: this.#raftHost, limits, notifyWatchers });
+  }
+
+  /** Only a member of a replica with the option `backup` has them. */
+  #createBackups(world: OwnedWorld, { backup }: CheckedOptions, limits: Limits): [TargetGuard, Backups] | [] {
+    if (this.#autopilot === undefined || backup === undefined) return [];
+    const { clock, checksum, log } = world;
+    const { onTargetRead: onChange, start, origin } = this.#autopilot;
+    const raftHost = this.#raftHost;
+    const stateHashAt = (index: number): string | undefined => this.backups!.stateHashAt(index);
+    const onStop = (error: StoreError): void => {
+      this.#locks.end(error);
+      this.#watches.end(error);
+    };
+    const guard = new TargetGuard({ ...world, raftHost, backup, start, stateHashAt, onChange, onStop });
+    return [guard, new Backups({ clock, checksum, log, raftHost, limits, backup, guard, origin })];
+  }
+
+  #createLocks(limits: Limits): LockService {
+    return new LockService({
+      clock: this.clock,
+      limits,
+      requestTimeoutMs: this.requestTimeoutMs,
+      isOwn: ({ proposer, incarnation }) => proposer === this.id && incarnation === this.incarnation,
       call: (request, call, user) => this.#dispatcher.handle(request, call, user),
       watch: (sender, watch, user) => this.#watches.open(sender, watch, user),
     });
-    this.#inProcessWindow = new SharedWindow(clock);
-    this.#watches = new Watches({ ...deps, retention, observe: (...args) => this.#locks.observe(...args) });
-    this.#status = new MemberStatus({ ...deps, quota });
-    const isLeaderless = (): boolean => this.isWithoutLeader;
-    const lockDelay = (this.#lockDelay = new LockDelay({ raftHost, clock, isLeaderless }));
-    const quotaDelay = (this.#quotaDelay = new QuotaDelay({ raftHost, clock, isLeaderless }, quota));
-    const startDelay = (this.#startDelay =
-      guard && new StartDelay({ raftHost, clock, isLeaderless }, guard.rollbackCheck));
-    this.#corruptionCheck = new CorruptionCheck({
-      ...deps,
+  }
+
+  #createWatches(
+    { clock, random }: OwnedWorld,
+    options: CheckedOptions,
+    retention: Retention | undefined,
+    maxMessageBytes: number,
+  ): Watches {
+    return new Watches({
+      ...options,
+      clock,
+      random,
+      retention,
+      maxMessageBytes,
+      requestTimeoutMs: this.requestTimeoutMs,
+      raftHost: this.#raftHost,
+      authenticator: this.#authenticator,
+      observe: (...args) => this.#locks.observe(...args),
+    });
+  }
+
+  #createCorruptionCheck({ electionTimeoutMs }: CheckedOptions): CorruptionCheck {
+    return new CorruptionCheck({
+      clock: this.clock,
+      log: this.log,
+      electionTimeoutMs,
+      raftHost: this.#raftHost,
       hashKv: (revision, deadline) => this.#hashKv(revision, deadline),
       stats: () => this.#stats.all({ kind: "stats" }),
       onStats: (members) => this.#stats.healthLog.report(members),
     });
-    this.#stats = new StatsCollector({
-      isInThread: world.isInThread,
-      ...deps,
+  }
+
+  #createStats(world: OwnedWorld, { startCommands }: CheckedOptions, metrics: MetricsSink): StatsCollector {
+    return new StatsCollector({
+      ...world,
+      startCommands,
       metrics,
+      autopilot: this.#autopilot,
+      raftHost: this.#raftHost,
+      authenticator: this.#authenticator,
       status: this.#status,
-      leases,
-      quota,
+      leases: this.#leases,
+      quota: this.#quota,
       watches: this.#watches,
-      snapshots,
-      isLeaderless,
-      backups,
+      snapshots: this.#snapshots,
+      backups: this.backups,
       listeners: this.#listeners.etcd.meter,
       corruptionCheck: this.#corruptionCheck,
+      isLeaderless: () => this.isWithoutLeader,
     });
+  }
 
-    const scheduler = new ReadScheduler(clock, deps.budget);
-    const reads = (this.#reads = new ReadBudget({ ...deps, scheduler }));
-
-    // The observers get each event in this order, and also stop in this order.
-    this.#observers = [
+  /** The observers get each event in this order, and also stop in this order. */
+  #createObservers(options: CheckedOptions, retention: Retention | undefined): readonly RaftHostObserver[] {
+    const { clock, log, raftHost, targetGuard: guard, backups } = this;
+    const { autoCompactionIntervalMs, clientIdleMs } = options;
+    return [
       // Only counts leader changes and snapshots.
       this.#status,
       this.#corruptionCheck,
       this.#stats,
-      leases,
+      this.#leases,
       // A new leader becomes the primary lessor at the first entry of its term, before any client can request a lease.
-      leaseExpirer,
+      this.#leaseExpirer,
       // Checks the size of the state after each entry.
-      quota,
+      this.#quota,
       // The next two get no events from the log, so their position does not matter.
-      new AutoCompactor({ ...deps, retention }),
-      new SessionExpirer(deps),
+      new AutoCompactor({ clock, log, raftHost, retention, autoCompactionIntervalMs }),
+      new SessionExpirer({ clock, raftHost, clientIdleMs }),
       // Watchers get a change after all observers above have handled it.
       this.#watches,
       this.#locks,
-      lockDelay,
-      quotaDelay,
-      reads,
-      snapshots,
-      ...(backups === undefined ? [] : [guard!, guard!.rollbackCheck, startDelay!, backups]),
+      this.#lockDelay,
+      this.#quotaDelay,
+      this.#reads,
+      this.#snapshots,
+      ...(backups === undefined ? [] : [guard!, guard!.rollbackCheck, this.#startDelay!, backups]),
       // Clients that are notified of a new leader may use it immediately.
       this.#listenersObserver(),
       // May propose immediately, so it comes last.
       this.#publisher,
     ];
+  }
 
-    this.#responder = new Responder(raftHost, scheduler, () => quota.explainAlarm());
-    const handlerDeps = { ...deps, metrics, responder: this.#responder, leases, reads, snapshots };
-    this.#members = new MemberService(handlerDeps);
-    const validate = (request: Request): void => validateRequest(request, options.maxTxnOps);
-    const authorizer = new Authorizer(raftHost, this.#authenticator, validate);
-    const responder = this.#responder;
+  #createDispatcher(world: OwnedWorld, options: CheckedOptions, limits: Limits, metrics: MetricsSink): Dispatcher {
+    const { clock, log, random, passwords } = world;
+    const { electionTimeoutMs, maxTxnOps, maxTxnKeys } = options;
+    const [raftHost, responder, reads] = [this.#raftHost, this.#responder, this.#reads];
+    const authorizer = new Authorizer(raftHost, this.#authenticator, (request) => validateRequest(request, maxTxnOps));
     // As in etcd, the quota is checked before the locks.
-    const delays = [...(startDelay === undefined ? [] : [startDelay]), quotaDelay, lockDelay];
-    this.#dispatcher = new Dispatcher(raftHost, authorizer, delays, responder, clock, requestTimeoutMs, {
-      ...kvHandlers(handlerDeps),
-      ...leaseHandlers(handlerDeps),
-      ...maintenanceHandlers({ ...handlerDeps, memberStatus: this.#status, stats: this.#stats }),
+    const delays = [...(this.#startDelay === undefined ? [] : [this.#startDelay]), this.#quotaDelay, this.#lockDelay];
+    return new Dispatcher(raftHost, authorizer, delays, responder, clock, this.requestTimeoutMs, {
+      ...kvHandlers({
+        raftHost,
+        responder,
+        reads,
+        clock,
+        random,
+        metrics,
+        limits,
+        electionTimeoutMs,
+        maxTxnOps,
+        maxTxnKeys,
+      }),
+      ...leaseHandlers({ raftHost, responder, reads, random, electionTimeoutMs, leases: this.#leases }),
+      ...maintenanceHandlers({
+        raftHost,
+        responder,
+        clock,
+        snapshots: this.#snapshots,
+        memberStatus: this.#status,
+        stats: this.#stats,
+      }),
       ...this.#members.handlers,
       ...this.#locks.handlers,
-      ...userHandlers(handlerDeps),
+      ...userHandlers({ raftHost, responder, random, log, passwords, authenticator: this.#authenticator }),
     });
   }
 
