@@ -14,7 +14,7 @@
  * - *lost*: a voter that is disconnected or unresponsive, and whose swap is due within a minute (`isLost`).
  */
 import type { MemberId } from "../base/ids.ts";
-import { majority } from "../raft/quorum.ts";
+import { majority } from "../base/majority.ts";
 import type { Limp } from "../raft-host/limp-detector.ts";
 import { LEARNERS_MAX } from "../state-machine/members.ts";
 import { isSameAddress } from "../transport/address.ts";

@@ -1,12 +1,12 @@
 /** The leader's part of the autopilot: executes the steps of `decide`, one at a time. */
 import { messageOf } from "../base/errors.ts";
 import type { MemberId, Term } from "../base/ids.ts";
+import { majority } from "../base/majority.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import { type Logger, NO_ZONE_TOLERANCE } from "../platform/log.ts";
 import type { AutopilotStep } from "../protocol/responses.ts";
 import { isJoint } from "../raft/membership.ts";
 import type { ConfChangeStep } from "../raft/membership-types.ts";
-import { majority } from "../raft/quorum.ts";
 import type { RaftHost } from "../raft-host/raft-host.ts";
 import type { Backups } from "../server/backup/backups.ts";
 import type { EarlyCompactor } from "../server/quota/early-compactor.ts";

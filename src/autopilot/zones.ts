@@ -1,5 +1,5 @@
 /** How replicas are spread over zones, as pure functions. */
-import { majority } from "../raft/quorum.ts";
+import { majority } from "../base/majority.ts";
 
 interface Placed {
   readonly zone: string;

@@ -4,6 +4,7 @@
  * names and descriptions, and a test compares them with the table.
  */
 import { formatId } from "../base/ids.ts";
+import { majority } from "../base/majority.ts";
 import { restartAdvice, STATEFULSET_ADVICE } from "../base/restart-advice.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback, isLoopbackUrl } from "../transport/address.ts";
@@ -155,7 +156,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     find: ({ all, responding, running }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
-      const isLost = 2 * voters.filter((voter) => running.includes(voter)).length <= voters.length;
+      const isLost = voters.filter((voter) => running.includes(voter)).length < majority(voters.length);
       return once(responding.length > 0 && (isLost || responding.every(({ now }) => now.isLeaderless === 1)), START);
     },
   },

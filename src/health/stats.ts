@@ -3,6 +3,7 @@
  * keeps an hour of them. `/metrics` exposes the same numbers under Prometheus names.
  */
 import type { MemberId } from "../base/ids.ts";
+import { majority } from "../base/majority.ts";
 import type { Member } from "../protocol/key-value.ts";
 import type { AutopilotStatus, PeerStats, StartCommand, StatsResult } from "../protocol/responses.ts";
 
@@ -238,7 +239,7 @@ export function agreeingQuorum(
     const side = responding.filter(({ now }) => hasSameState(now, own) === verdict);
     for (const one of side) {
       const group = side.filter(({ now }) => hasSameState(now, one.now) === true).map(({ member }) => member.id);
-      if (2 * group.length > voters.length) return { voters: group, isSame: verdict };
+      if (group.length >= majority(voters.length)) return { voters: group, isSame: verdict };
     }
   }
   return undefined;

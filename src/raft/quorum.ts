@@ -9,14 +9,11 @@
  *                                   so entry 5 is committed, and entry 6 is not
  */
 import type { MemberId } from "../base/ids.ts";
+import { majority } from "../base/majority.ts";
 import type { ConfState } from "./membership-types.ts";
 import type { Progress } from "./progress.ts";
 
 export type VoteResult = "won" | "lost" | "pending";
-
-export function majority(count: number): number {
-  return Math.floor(count / 2) + 1;
-}
 
 /** Counts the votes in one half of a joint configuration. An empty half counts as won. */
 function half(ids: readonly MemberId[], tally: ReadonlyMap<MemberId, boolean>): VoteResult {

@@ -2,12 +2,13 @@
 import { fail } from "../base/assert.ts";
 import type { LogIndex, MemberId } from "../base/ids.ts";
 import { logIndex, term } from "../base/ids.ts";
+import { majority } from "../base/majority.ts";
 import type { Entry } from "./entry.ts";
 import { entryBytes } from "./log.ts";
 import { isJoint, isMember } from "./membership.ts";
 import type { Append, AppendResponse, Heartbeat, HeartbeatResponse, InstallSnapshot } from "./message.ts";
 import type { Progress } from "./progress.ts";
-import { majority, quorumReached } from "./quorum.ts";
+import { quorumReached } from "./quorum.ts";
 import { confirmReads } from "./reads.ts";
 import { becomeFollower } from "./roles.ts";
 import type { CoreState } from "./state.ts";

@@ -1,6 +1,7 @@
 /** The "Cluster" view: health issues with advice, and the stats of each member. */
 
 import { useRef } from "preact/hooks";
+import { majority } from "../base/majority.ts";
 import { autopilotOf } from "../health/autopilot.ts";
 import { describeBackups } from "../health/backup.ts";
 import { checkHealth } from "../health/checks.ts";
@@ -161,7 +162,7 @@ const milliseconds = (ms: number | undefined): string =>
 
 function faultToleranceText(members: readonly MemberStats[], leader: MemberStats): string {
   const voters = members.filter(({ member }) => !member.isLearner);
-  const tolerated = voters.filter(({ error }) => error === undefined).length - (Math.floor(voters.length / 2) + 1);
+  const tolerated = voters.filter(({ error }) => error === undefined).length - majority(voters.length);
   const next =
     tolerated > 0
       ? `The cluster tolerates ${pluralize(tolerated, "member failure")}.`

@@ -7,11 +7,11 @@
  * flight.
  */
 import type { MemberId } from "../../src/base/ids.ts";
+import { majority } from "../../src/base/majority.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { isVoter } from "../../src/raft/membership.ts";
 import type { ConfChange, ConfState } from "../../src/raft/membership-types.ts";
 import type { Message } from "../../src/raft/message.ts";
-import { majority } from "../../src/raft/quorum.ts";
 import type { PersistBatch } from "../../src/raft/ready.ts";
 import { isRemovalDurable } from "../../src/raft-host/membership/removal.ts";
 import { Group, type Packet, type SimNode } from "../unit/raft/group.ts";

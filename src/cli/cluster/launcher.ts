@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { type ErrorCode, StoreError } from "../../base/errors.ts";
+import { majority } from "../../base/majority.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
 import type { Client } from "../../client/client.ts";
 import { addressesOf } from "../../embed/addresses.ts";
@@ -526,7 +527,7 @@ class Launcher {
       }
       const { left, voters } = votersWithout(members, lost);
       return {
-        hasQuorum: left > voters / 2,
+        hasQuorum: left >= majority(voters),
         text: `${left} of ${voters} members ${left === 1 ? "is" : "are"} running`,
       };
     };
@@ -576,7 +577,7 @@ class Launcher {
   async #requireQuorum(client: Client, up: readonly MemberProcess[], lost: readonly MemberProcess[]): Promise<void> {
     const { members } = await client.members.list({ linearizable: false, timeoutMs: REQUEST_TIMEOUT_MS });
     const { left, voters } = votersWithout(members, lost);
-    if (left > voters / 2) return;
+    if (left >= majority(voters)) return;
     const applied = await Promise.all(
       up.map(
         async ({ clientUrl }) => (await client.status(clientUrl, { timeoutMs: REQUEST_TIMEOUT_MS })).raftAppliedIndex,

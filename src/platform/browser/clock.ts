@@ -1,4 +1,6 @@
 /** The clock of browsers, Deno, Bun and edge runtimes. */
+
+import { MAX_TIMER_MS } from "../../base/timer-limit.ts";
 import { type Clock, fixedRateTimer, type Timer } from "../clock.ts";
 
 /**
@@ -11,8 +13,6 @@ function unpatched<T>(name: string, found: T): T {
 const setTimeout = unpatched("setTimeout", globalThis.setTimeout);
 const clearTimeout = unpatched("clearTimeout", globalThis.clearTimeout);
 
-/** Browsers fire timers with a longer delay at once, so such a delay is split. */
-const MAX_TIMER_MS = 2 ** 31 - 1;
 /**
  * If the wall clock jumps ahead by more than this, the computer has probably slept: clock corrections are usually
  * smaller.

@@ -1,8 +1,7 @@
+import { MAX_TIMER_MS } from "../../base/timer-limit.ts";
 import { type Clock, fixedRateTimer, type Timer } from "../clock.ts";
 import { clearImmediate, clearTimeout, now, setImmediate, setTimeout, wallNow } from "./real-time.ts";
 
-/** Node.js fires timers with a longer delay at once, so such a delay is split. */
-export const MAX_TIMER_MS: number = 2 ** 31 - 1;
 /** If a callback is later than this, sockets are read first. */
 const LATE_MS = 5;
 /** A timer of this length gets one more millisecond. If it fired early, the process would have to wake up twice. */

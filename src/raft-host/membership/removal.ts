@@ -8,10 +8,10 @@
  */
 import { StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId } from "../../base/ids.ts";
+import { majority } from "../../base/majority.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
-import { majority } from "../../raft/quorum.ts";
 
 /** How often the removed member logs what it waits for. */
 const LOG_INTERVAL_MS = 60_000;

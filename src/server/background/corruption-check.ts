@@ -4,6 +4,7 @@
  * It stops only if the hash of its keys (`hashKv`) differs too.
  */
 import { formatId, type MemberId } from "../../base/ids.ts";
+import { majority } from "../../base/majority.ts";
 import { agreeingQuorum, decodeMemberStats, type MemberStats } from "../../health/stats.ts";
 import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { Logger } from "../../platform/log.ts";
@@ -128,7 +129,7 @@ export class CorruptionCheck implements RaftHostObserver {
     // The hash depends on the compact revision too.
     const hashes = others.flatMap((other) => (other?.compactRevision === own.compactRevision ? [other.hash] : []));
     const hasQuorum = (hash: number): boolean =>
-      2 * hashes.filter((each) => each === hash).length > raftHost.conf.voters.length;
+      hashes.filter((each) => each === hash).length >= majority(raftHost.conf.voters.length);
     return hashes.some((hash) => hash !== own.hash && hasQuorum(hash));
   }
 }

@@ -9,9 +9,9 @@ import { type TermHistory, uploadsIn, withEntries } from "../../backup/rollback.
 import { InvariantError } from "../../base/assert.ts";
 import { StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
+import { majority } from "../../base/majority.ts";
 import { sleep, type Timer } from "../../platform/clock.ts";
 import type { World } from "../../platform/world.ts";
-import { majority } from "../../raft/quorum.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { stateHashOfSnapshot } from "../../raft-host/snapshot/head.ts";

@@ -1,6 +1,7 @@
 /** Membership changes and leadership transfer, with etcd's checks in etcd's order (etcd-semantics 7.1 and 7.2). */
 import { badConfig, StoreError } from "../../base/errors.ts";
 import { type MemberId, memberId } from "../../base/ids.ts";
+import { majority } from "../../base/majority.ts";
 import { type Clock, sleep } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
 import { SYSTEM_USER } from "../../protocol/identity.ts";
@@ -81,7 +82,7 @@ export class MemberService {
       );
     }
     const voters = votersOf(raftHost.machine.members());
-    const quorum = quorumOf(voters.length + 1);
+    const quorum = majority(voters.length + 1);
     const started = startedOf(voters);
     // A single member may add a second voter, although the second voter cannot have started yet (etcd-semantics 7.1).
     if (!isLearner && started < quorum && !(started === 1 && voters.length === 1)) {
@@ -103,7 +104,7 @@ export class MemberService {
     const target = requireMember(members, id);
     if (!target.isLearner) {
       const left = votersOf(members).filter((member) => member.id !== id);
-      const quorum = quorumOf(left.length);
+      const quorum = majority(left.length);
       if (startedOf(left) < quorum) throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
       if (this.#isConnected(id)) await this.#requireHealthy(left, quorum, deadline);
     }
@@ -132,7 +133,7 @@ export class MemberService {
       const match = progress.find((peer) => peer.id === id)?.match ?? 0;
       if (match < 0.9 * lastIndex) throw new StoreError("MEMBER_LEARNER_NOT_READY");
       const voters = votersOf(members);
-      if (startedOf([...voters, target]) < quorumOf(voters.length + 1)) {
+      if (startedOf([...voters, target]) < majority(voters.length + 1)) {
         throw new StoreError("MEMBER_NOT_ENOUGH_STARTED");
       }
     }
@@ -207,4 +208,3 @@ function requireMember(members: readonly Member[], id: MemberId): Member {
 const votersOf = (members: readonly Member[]): readonly Member[] => members.filter(({ isLearner }) => !isLearner);
 /** A member has no name until it has run for the first time. */
 const startedOf = (members: readonly Member[]): number => members.filter(({ name }) => name !== "").length;
-const quorumOf = (count: number): number => Math.floor(count / 2) + 1;

@@ -1,4 +1,5 @@
 import { formatId, type MemberId } from "../../base/ids.ts";
+import { majority } from "../../base/majority.ts";
 import type { Member } from "../../protocol/key-value.ts";
 
 export interface LostQuorum {
@@ -24,7 +25,7 @@ export function lostQuorum(
     const namesOf = (some: readonly MemberId[]): string[] => some.map((id) => nameOf(id, members)).sort();
     const up = namesOf(ids.filter(isUp));
     const names = namesOf(ids.filter((id) => !isUp(id)));
-    const lacking = Math.floor(ids.length / 2) + 1 - up.length;
+    const lacking = majority(ids.length) - up.length;
     if (ids.length === 0 || lacking <= 0) return undefined;
     const responding = `${up.length} of ${ids.length} ${noun} ${up.length === 1 ? "responds" : "respond"}`;
     const who = up.length === 0 ? "" : ` (${up.join(", ")})`;

@@ -1,9 +1,9 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
+import { majority } from "../../../src/base/majority.ts";
 import { changeConf, isMember, isVoter, validateConf } from "../../../src/raft/membership.ts";
 import type { ConfChange, ConfChangeStep, ConfState } from "../../../src/raft/membership-types.ts";
-import { majority } from "../../../src/raft/quorum.ts";
 import { testSeed } from "../../support/seed.ts";
 import { conf, m } from "./core.ts";
 

@@ -2,10 +2,10 @@
  * The invariant checker. It sees every node's memory and disk, checks O1-O9 and O13, and throws at the first violation.
  */
 import { logIndex, type MemberId } from "../../../src/base/ids.ts";
+import { majority } from "../../../src/base/majority.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import type { ConfState } from "../../../src/raft/membership-types.ts";
 import type { Message } from "../../../src/raft/message.ts";
-import { majority } from "../../../src/raft/quorum.ts";
 import type { PersistBatch } from "../../../src/raft/ready.ts";
 import type { Group, SimNode } from "./group.ts";
 

@@ -1,8 +1,9 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { MemberId } from "../../../src/base/ids.ts";
+import { majority } from "../../../src/base/majority.ts";
 import { Progress } from "../../../src/raft/progress.ts";
-import { majority, quorumReached, voteResult } from "../../../src/raft/quorum.ts";
+import { quorumReached, voteResult } from "../../../src/raft/quorum.ts";
 import { testSeed } from "../../support/seed.ts";
 import { conf, m } from "./core.ts";
 
