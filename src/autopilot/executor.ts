@@ -1,4 +1,6 @@
 /** The leader's part of the autopilot: executes the steps of `decide`, one at a time. */
+
+import { exponentialBackoff } from "../base/backoff.ts";
 import { messageOf } from "../base/errors.ts";
 import type { MemberId, Term } from "../base/ids.ts";
 import { majority } from "../base/majority.ts";
@@ -156,7 +158,7 @@ export class Executor {
       this.#suspects = [];
       this.#backoff = { level: Math.min(this.#backoff.level + 1, BACKOFF_MAX), since: now };
     }
-    const policy = { ...given, swapAfterMs: given.swapAfterMs * 2 ** this.#backoff.level };
+    const policy = { ...given, swapAfterMs: exponentialBackoff(given.swapAfterMs, this.#backoff.level) };
     const observation = this.#observe(sight);
     const { members, shortages } = observation;
     const leader: LeaderState = {

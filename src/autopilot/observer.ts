@@ -2,6 +2,8 @@
  * Tracks the other replicas over time: which of them are silent, lag, or keep crashing. It is pure. A follower tracks
  * them too, because it may become the leader.
  */
+
+import { exponentialBackoff } from "../base/backoff.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { Quotas } from "../platform/limits.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -190,7 +192,7 @@ export class Observer {
     const last = current.lastLimp;
     let recoveryMs = RECOVERY_MS;
     if (last !== undefined && now - last.at < RECOVERY_RESET_MS) {
-      recoveryMs = last.id === id ? last.recoveryMs : Math.min(2 * last.recoveryMs, LIMP_MEMORY_MS);
+      recoveryMs = last.id === id ? last.recoveryMs : exponentialBackoff(last.recoveryMs, 1, LIMP_MEMORY_MS);
     }
     current.lastLimp = { at: now, id, recoveryMs };
   }

@@ -2,6 +2,8 @@
  * Redialing. One address may route to several members, for example that of a proxy. If the client reaches a member that
  * cannot serve it, the client reconnects until another member responds.
  */
+
+import { exponentialBackoff } from "../base/backoff.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { ClientChannel } from "../transport/client-channel.ts";
 
@@ -33,7 +35,7 @@ export class Redialer {
   async findAnother(known: ClientChannel, tries: number): Promise<ClientChannel | undefined> {
     if (this.#clock.now() - this.#dialedAt > BACKOFF_RESET_MS) this.#dials = 0;
     for (let i = 0; i < tries; i++) {
-      const backoffMs = this.#dials === 0 ? 0 : Math.min(MAX_BACKOFF_MS, 2 ** (this.#dials - 1));
+      const backoffMs = this.#dials === 0 ? 0 : exponentialBackoff(1, this.#dials - 1, MAX_BACKOFF_MS);
       const waitMs = this.#dialedAt + backoffMs - this.#clock.now();
       if (waitMs > 0) {
         if (!this.#foundOthers && this.#dials >= MAX_SAME_MEMBER_DIALS) return undefined;

@@ -2,6 +2,8 @@
  * The retry policy and backoff. Reads are always safe to retry. So are writes with a sequence number (exactly-once.ts),
  * because the cluster deduplicates them. Other writes are retried only after the outcome "rejected".
  */
+
+import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { isSerializableTxn, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
@@ -151,6 +153,5 @@ const MAX_BACKOFF_MS = 500;
 export function backoffMs(attempts: number, members: number, jitter: number): number {
   const ring = Math.max(1, members);
   if (attempts % ring !== 0) return 0;
-  const doublings = Math.min(attempts / ring - 1, 10);
-  return Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** doublings) * (0.5 + jitter / 2);
+  return withJitter(exponentialBackoff(INITIAL_BACKOFF_MS, attempts / ring - 1, MAX_BACKOFF_MS), jitter);
 }

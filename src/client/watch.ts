@@ -1,6 +1,7 @@
 /** The client side of a watch. Each watch has its own stream, so a slow reader does not block other watches. */
 
 import { onceAborted } from "../base/abort.ts";
+import { exponentialBackoff } from "../base/backoff.ts";
 import { compareBytes, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
@@ -234,7 +235,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     this.#progressRetryTimer = this.#host.clock.after(ms, () => {
       // While responses are queued, the reader is not waiting for progress.
       if (this.#queue.length === 0) this.#stream?.request({ kind: "progress" });
-      this.#retryProgressLater(Math.min(2 * ms, PROGRESS_RETRY_MAX_MS));
+      this.#retryProgressLater(exponentialBackoff(ms, 1, PROGRESS_RETRY_MAX_MS));
     });
   }
 

@@ -1,5 +1,6 @@
 /** The call context of the concurrency primitives: what cancels a call, and which errors it retries. */
 import type { Abortable } from "../base/abort.ts";
+import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import { messageOf, StoreError } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
 import { firstArgument, type Schema } from "../base/validate.ts";
@@ -36,7 +37,7 @@ class ClientRetryPolicy implements RetryPolicy {
   }
 
   backoffMs(attempts: number): number {
-    return Math.min(MAX_BACKOFF_MS, 50 * 2 ** Math.min(attempts, 6)) * (0.5 + this.#client.host.random.next() / 2);
+    return withJitter(exponentialBackoff(50, attempts, MAX_BACKOFF_MS), this.#client.host.random.next());
   }
 }
 

@@ -1,5 +1,6 @@
 /** Shares out work among replicas. Each registers its list of shards, and campaigns for those that it is assigned. */
 import { Cancellation, onceAborted } from "../base/abort.ts";
+import { exponentialBackoff } from "../base/backoff.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, toHex, unshared } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { forCaller, messageOf, StoreError, stackOf } from "../base/errors.ts";
@@ -380,7 +381,7 @@ class ShardReplica {
   }
 
   #backOff(shard: string, schedule: Schedule, why: string): void {
-    schedule.pauseMs = Math.min(2 * schedule.pauseMs, PAUSE_MS_MAX);
+    schedule.pauseMs = exponentialBackoff(schedule.pauseMs, 1, PAUSE_MS_MAX);
     const what = `the shard ${JSON.stringify(shard)} of ${this.#who}`;
     this.#client.host.warn(`${what} has failed: ${why}`, "shard failed", what);
   }

@@ -1,3 +1,4 @@
+import { exponentialBackoff } from "../base/backoff.ts";
 import { decodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
 import { ERRORS, forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
@@ -164,7 +165,7 @@ export async function stm<T>(
       }
       mutex?.[Symbol.dispose]();
       if (conflicts > 0 && attempts < maxAttempts) {
-        await context.pause(random.next() * Math.min(BACKOFF_MAX_MS, (clock.now() - startedAt + 1) * 2 ** conflicts));
+        await context.pause(random.next() * exponentialBackoff(clock.now() - startedAt + 1, conflicts, BACKOFF_MAX_MS));
       }
       conflicts += 1;
       mutex = mutexOn(attempt.keys);

@@ -1,5 +1,6 @@
 /** What a replica does when a copy of the data does not fit on its disk: it makes room, or else it backs off. */
 import type { ClusterIdentity } from "../autopilot/report.ts";
+import { exponentialBackoff } from "../base/backoff.ts";
 import { messageOf } from "../base/errors.ts";
 import type { World } from "../platform/world.ts";
 import { deleteRemoved } from "./directory.ts";
@@ -37,7 +38,7 @@ export class FullDisk {
     this.working ??= this.makeRoom(cluster).then((removed) => {
       this.working = undefined;
       if (removed === "deleted") return;
-      const backoffMs = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** this.#failures++);
+      const backoffMs = exponentialBackoff(BACKOFF_MIN_MS, this.#failures++, BACKOFF_MAX_MS);
       this.failedCopy = { retryAt: this.#world.clock.now() + backoffMs, hasRemovedData: removed === "kept" };
       this.#wake();
     });

@@ -7,6 +7,7 @@
 
 import { decodeReport, encodeReport, type Report } from "../autopilot/report.ts";
 import { onceAborted } from "../base/abort.ts";
+import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import {
   concatBytes,
   decodeUtf8,
@@ -361,9 +362,9 @@ export class Links {
 
   #redial(target: Target): void {
     const { clock, random } = this.#options;
-    const most = Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** target.failures);
+    const most = exponentialBackoff(BACKOFF_MIN_MS, target.failures, BACKOFF_MAX_MS);
     target.failures += 1;
-    target.timer = clock.after(most * (0.5 + random.next() / 2), () => this.#dial(target));
+    target.timer = clock.after(withJitter(most, random.next()), () => this.#dial(target));
   }
 
   #install(connection: Connection, target: Target | undefined, isCommand: boolean): void {

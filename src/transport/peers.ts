@@ -3,6 +3,8 @@
  * connections are rejected, and how many messages may be queued. `send` queues messages, and `flush` sends them: one
  * frame per peer, if they fit.
  */
+
+import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import { ByteReader, type PendingBytes } from "../base/binary.ts";
 import { EMPTY, get32, viewOf, writeCounter } from "../base/bytes.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
@@ -467,13 +469,11 @@ export class PeerMesh {
   #scheduleRetry(peer: KnownPeer): void {
     if (this.#closed !== undefined || this.#peers.get(peer.id) !== peer) return;
     const { random, self } = this.#options;
-    const most = Math.min(
-      peer.wasRejected ? REJECTED_BACKOFF_MAX_MS : BACKOFF_MAX_MS,
-      BACKOFF_MIN_MS * 2 ** peer.failures,
-    );
+    const maxMs = peer.wasRejected ? REJECTED_BACKOFF_MAX_MS : BACKOFF_MAX_MS;
+    const most = exponentialBackoff(BACKOFF_MIN_MS, peer.failures, maxMs);
     const wait = self.id < peer.id ? most : OVERDUE_MS;
     // Both sides lose a connection at the same time. They must not dial at the same time too, so add jitter.
-    this.#scheduleDial(peer, wait * (0.5 + random.next() / 2));
+    this.#scheduleDial(peer, withJitter(wait, random.next()));
   }
 
   #dial(peer: KnownPeer): void {

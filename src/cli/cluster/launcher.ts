@@ -9,6 +9,7 @@ import { availableParallelism } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { exponentialBackoff } from "../../base/backoff.ts";
 import { type ErrorCode, StoreError } from "../../base/errors.ts";
 import { majority } from "../../base/majority.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
@@ -383,7 +384,7 @@ class Launcher {
   }
 
   #restart(slot: MemberProcess, report: string): void {
-    const wait = slot.failures === 0 ? 0 : Math.min(RESTART_BACKOFF_MAX_MS, 100 * 2 ** slot.failures);
+    const wait = slot.failures === 0 ? 0 : exponentialBackoff(100, slot.failures, RESTART_BACKOFF_MAX_MS);
     slot.failures += 1;
     log(`${report}; restarting it${wait === 0 ? "" : ` in ${wait} ms`}`);
     this.#restartsPending += 1;

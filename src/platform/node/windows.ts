@@ -1,4 +1,6 @@
 /** Workarounds for Windows. docs/operations/platforms.md has the consequences for users. */
+
+import { exponentialBackoff } from "../../base/backoff.ts";
 import { setTimeout } from "./real-time.ts";
 
 export const isWindows: boolean = process.platform === "win32";
@@ -14,7 +16,8 @@ const LAST_BACKOFF_MS = 2_560;
  * scanners open each new file for a moment. So on Windows, this retries for five seconds. Then it throws the last error.
  */
 export async function retryWhileInUse(change: () => Promise<void>): Promise<void> {
-  for (let backoffMs = FIRST_BACKOFF_MS; ; backoffMs *= 2) {
+  for (let failures = 0; ; failures++) {
+    const backoffMs = exponentialBackoff(FIRST_BACKOFF_MS, failures);
     try {
       return await change();
     } catch (error) {

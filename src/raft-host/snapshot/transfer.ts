@@ -4,6 +4,7 @@
  * section 5). After a crash, the receiver has either the old state or the new one.
  */
 
+import { exponentialBackoff } from "../../base/backoff.ts";
 import { isError, StoreError } from "../../base/errors.ts";
 import { formatId, type LogIndex, type MemberId, type Term } from "../../base/ids.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
@@ -174,7 +175,7 @@ export class SnapshotSender {
       chunks: Math.max(chunks, last.chunks),
     });
     if (last.failures === 0) return 0;
-    return this.#stallTimeoutMs * Math.min(BACKOFF_MAX, BACKOFF_MIN * 2 ** (last.failures - 1));
+    return this.#stallTimeoutMs * exponentialBackoff(BACKOFF_MIN, last.failures - 1, BACKOFF_MAX);
   }
 
   async *#framesOf({ session, state }: OutgoingSnapshot): AsyncGenerator<Uint8Array, void, undefined> {

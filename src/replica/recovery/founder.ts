@@ -18,6 +18,7 @@ import type { Position } from "../../backup/names.ts";
 import { newestGeneration } from "../../backup/ownership.ts";
 import { unlessAborted } from "../../base/abort.ts";
 import { fail } from "../../base/assert.ts";
+import { exponentialBackoff } from "../../base/backoff.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
 import { type ClusterId, clusterId, type MemberId } from "../../base/ids.ts";
 import type { BackupTarget } from "../../platform/backup-target.ts";
@@ -119,7 +120,7 @@ export class Founder {
    * generation must go on.
    */
   #preparing: AbortController | undefined;
-  #failure: { readonly text: string; readonly backoffMs: number; readonly until: number } | undefined;
+  #failure: { readonly text: string; readonly failures: number; readonly until: number } | undefined;
 
   constructor(options: FounderOptions) {
     this.#options = options;
@@ -248,12 +249,13 @@ export class Founder {
   #backOff(error: unknown): void {
     const now = this.#options.clock.now();
     if (StoreError.is(error, "CANCELLED") || StoreError.is(error, "CLUSTER_MISMATCH")) {
-      this.#failure = { text: WAITING_FOR_FOUNDER, backoffMs: 0, until: now + LOST_WAIT_MS };
+      this.#failure = { text: WAITING_FOR_FOUNDER, failures: 0, until: now + LOST_WAIT_MS };
       return;
     }
-    const backoffMs = Math.min(BACKOFF_MAX_MS, Math.max(BACKOFF_MIN_MS, 2 * (this.#failure?.backoffMs ?? 0)));
+    const failures = this.#failure?.failures ?? 0;
+    const backoffMs = exponentialBackoff(BACKOFF_MIN_MS, failures, BACKOFF_MAX_MS);
     const text = `cannot start the cluster: ${messageOf(error).replace(/^quorate: /, "")}`;
-    this.#failure = { text, backoffMs, until: now + backoffMs };
+    this.#failure = { text, failures: failures + 1, until: now + backoffMs };
   }
 
   async #found(founding: Founding, own: OwnData | undefined): Promise<Opening> {

@@ -16,6 +16,7 @@ import { type Marker, nameOf } from "../../backup/names.ts";
 import { BACKUP_DEFAULTS } from "../../backup/options.ts";
 import { isOutdated } from "../../backup/retention.ts";
 import { fail, InvariantError } from "../../base/assert.ts";
+import { exponentialBackoff } from "../../base/backoff.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
@@ -108,7 +109,7 @@ export class Backups implements RaftHostObserver {
         dueAt,
         run,
         backoffMs: (failures) =>
-          this.#seal !== "none" ? STOP_BACKOFF_MS : Math.min(backoffMaxMs, BACKOFF_MIN_MS * 2 ** (failures - 1)),
+          this.#seal !== "none" ? STOP_BACKOFF_MS : exponentialBackoff(BACKOFF_MIN_MS, failures - 1, backoffMaxMs),
         onEnd: (failure) => this.#onEnd(failure),
       });
     this.#shipTask = task(

@@ -7,6 +7,7 @@ import { type Committed, conflicts } from "../../backup/chain.ts";
 import { type Backup, nameOf } from "../../backup/names.ts";
 import { type TermHistory, uploadsIn, withEntries } from "../../backup/rollback.ts";
 import { InvariantError } from "../../base/assert.ts";
+import { exponentialBackoff } from "../../base/backoff.ts";
 import { StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
 import { majority } from "../../base/majority.ts";
@@ -127,7 +128,7 @@ export class RollbackCheck implements RaftHostObserver {
       clock,
       dueAt: () => (this.#hasWork ? 0 : Infinity),
       run: () => this.#work(),
-      backoffMs: (failures) => Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** (failures - 1)),
+      backoffMs: (failures) => exponentialBackoff(BACKOFF_MIN_MS, failures - 1, BACKOFF_MAX_MS),
       onEnd: (failure) => {
         // Do not log a failure of the target here. The replica and the leader log those already.
         if (failure?.error instanceof InvariantError) raftHost.fail(failure.error);

@@ -346,7 +346,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   gray(
     "vote-flaps",
     "a replica that limps again and again gets its vote back as soon each time",
-    { in: "Observer.#recordLimp", find: "2 * last.recoveryMs", replace: "last.recoveryMs" },
+    { in: "Observer.#recordLimp", find: "last.recoveryMs, 1,", replace: "last.recoveryMs, 0," },
     "waits longer each time",
   ),
   pilot(

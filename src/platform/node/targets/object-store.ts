@@ -6,6 +6,7 @@
 import { createRequire as requireFrom } from "node:module";
 import type { Readable } from "node:stream";
 import { unlessAborted } from "../../../base/abort.ts";
+import { exponentialBackoff } from "../../../base/backoff.ts";
 import { badConfig, messageOf, StoreError } from "../../../base/errors.ts";
 import type { BackupTarget } from "../../backup-target.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../../clock.ts";
@@ -178,7 +179,10 @@ class Sender {
       } catch (error) {
         const kind = error instanceof RequestFailure ? error.kind : "permanent";
         if (retries === RETRIES_MAX || (kind !== "transient" && kind !== "rate limit")) throw error;
-        await this.#backOff(kind === "transient" ? BACKOFF_MS * 2 ** retries : RATE_LIMIT_BACKOFF_MS, signal);
+        await this.#backOff(
+          kind === "transient" ? exponentialBackoff(BACKOFF_MS, retries) : RATE_LIMIT_BACKOFF_MS,
+          signal,
+        );
       }
     }
   }
@@ -252,7 +256,8 @@ function hedged<T>(
         },
         (error) => copy === 0 && reject(error),
       );
-      if (copy < COPIES_MAX) timer = pauseAwareTimeout(clock, waitMs * 2 ** copy, () => sendCopy(copy + 1));
+      if (copy < COPIES_MAX)
+        timer = pauseAwareTimeout(clock, exponentialBackoff(waitMs, copy), () => sendCopy(copy + 1));
     };
     sendCopy(0);
   });
