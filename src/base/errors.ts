@@ -308,6 +308,24 @@ export function stackOf(error: unknown): string {
   }
 }
 
+/**
+ * The message of an error without its prefix `quorate: `, for use inside another message. `error` may also be the message
+ * itself. Errors cross the wire as a code and a whole message, so this is the one place that takes the prefix off.
+ */
+export function bareMessageOf(error: unknown, prefixes: readonly string[] = ["quorate: "]): string {
+  const message = messageOf(error);
+  return message.slice(prefixes.find((prefix) => message.startsWith(prefix))?.length);
+}
+
+/** For `bareMessageOf`: also takes off the prefix of the messages that are etcd's. */
+export const ALL_PREFIXES: readonly string[] = ["quorate: ", "etcdserver: "];
+
+/** The text that follows the default message of the error's code, and a colon. Undefined if the message has another form. */
+export function explanationOf({ code, message }: StoreError): string | undefined {
+  const start = `${ERRORS[code].message}: `;
+  return message.startsWith(start) ? message.slice(start.length) : undefined;
+}
+
 /** The error for a request that exceeds `limit` bytes. */
 export function tooLarge(bytes: number, limit: number): StoreError {
   const message = `${ERRORS.REQUEST_TOO_LARGE.message}: it has ${bytes} bytes, and at most ${limit} are allowed`;

@@ -1,4 +1,4 @@
-import { type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
+import { bareMessageOf, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
 import { restartAdvice } from "../base/restart-advice.ts";
 import { ownCommand, runnableAnywhere } from "../platform/node/own-command.ts";
 import { isInPod } from "../platform/node/pod.ts";
@@ -110,7 +110,7 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
  * as in etcdctl.
  */
 export function textOf(error: unknown): string {
-  if (StoreError.is(error, "DEADLINE_EXCEEDED")) return `${GO_DEADLINE}: ${error.message.replace(/^quorate: /, "")}`;
+  if (StoreError.is(error, "DEADLINE_EXCEEDED")) return `${GO_DEADLINE}: ${bareMessageOf(error)}`;
   return messageOf(error)
     .replace(USER_EMPTY, "authentication is enabled: pass `--user NAME`, or set QUORATE_USER")
     .replace(

@@ -2,7 +2,7 @@
  * Endpoint selection and failover: chooses the member for the next call. The client remembers which endpoints failed
  * recently, so that calls do not wait for a dead member. Members report their leader, so the client can switch to it.
  */
-import { type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
+import { bareMessageOf, type ErrorCode, StoreError } from "../base/errors.ts";
 import { type ClusterId, formatId, type MemberId } from "../base/ids.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
@@ -526,18 +526,13 @@ function combineDialErrors(reasons: readonly unknown[]): unknown {
   // The others may never come back, for example if the cluster now has fewer members.
   const foreign = reasons.filter((reason) => StoreError.is(reason, "CLUSTER_MISMATCH"));
   if (foreign.length * 2 > reasons.length) return foreign[0];
-  const texts = reasons.map((reason) => textOf(reason));
+  const texts = reasons.map((reason) => bareMessageOf(reason));
   // `TOO_MANY_CONNECTIONS` is more informative than `UNAVAILABLE`.
   const full = reasons.find((reason) => StoreError.is(reason, "TOO_MANY_CONNECTIONS"));
   return new StoreError(full === undefined ? "UNAVAILABLE" : "TOO_MANY_CONNECTIONS", {
     message: `quorate: ${[...new Set(texts)].join("; ")}`,
     cause: full ?? reasons[0],
   });
-}
-
-/** The message of an error without the prefix `quorate: `, for use inside another message. */
-export function textOf(error: unknown): string {
-  return messageOf(error).replace(/^quorate: /, "");
 }
 
 export function closedError(): StoreError {

@@ -2,7 +2,7 @@
 
 import { type Abortable, onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
-import { ERRORS, forCaller, StoreError, timedOut } from "../base/errors.ts";
+import { bareMessageOf, ERRORS, explanationOf, forCaller, StoreError, timedOut } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
@@ -10,7 +10,7 @@ import type { CallOptions, Channel } from "../protocol/channel.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, ResultOf } from "../protocol/responses.ts";
 import { type Admission, sizeOf } from "./admission.ts";
-import { closedError, isRetryableAuthError, mayReconnect, textOf } from "./endpoints.ts";
+import { closedError, isRetryableAuthError, mayReconnect } from "./endpoints.ts";
 import { type ClientObserver, type RequestTrace, SLOW_MS } from "./events.ts";
 import type { ClientOperation, Registrations } from "./exactly-once.ts";
 import type { ClientCallMetrics } from "./metrics.ts";
@@ -410,7 +410,7 @@ function deadlineError(cause: unknown): StoreError {
   return new StoreError(code, {
     cause,
     details,
-    message: `${message}: ${cause.message.replace(/^.*?: (?=\d+ of )/, "")}`,
+    message: `${message}: ${explanationOf(cause) ?? cause.message}`,
   });
 }
 
@@ -451,5 +451,5 @@ function unreachableError(error: unknown): StoreError {
   const { message } = ERRORS.UNAVAILABLE;
   const hasPrefix = StoreError.is(error) && error.message.startsWith(`${message}:`);
   if (hasPrefix || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
-  return new StoreError("UNAVAILABLE", { message: `${message}: ${textOf(error)}`, cause: error });
+  return new StoreError("UNAVAILABLE", { message: `${message}: ${bareMessageOf(error)}`, cause: error });
 }

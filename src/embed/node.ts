@@ -1,5 +1,5 @@
 import { onceAborted } from "../base/abort.ts";
-import { badConfig, forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
+import { badConfig, bareMessageOf, forCaller, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, flag, func, object, type Schema, signal as signalShape, text } from "../base/validate.ts";
@@ -76,7 +76,7 @@ function warningsOnly(name: string): Logger {
     error(fields, message) {
       if (message === SECOND_CLUSTER) process.emitWarning(`quorate: ${message}`, { code: "CLUSTER_MISMATCH" });
       if (message !== "the member is stopping" || !("code" in fields && "error" in fields)) return;
-      const reason = String(fields.error).replace(/^quorate: /, "");
+      const reason = bareMessageOf(fields.error);
       process.emitWarning(`quorate: the member ${name} is stopping: ${reason}`, { code: String(fields.code) });
     },
   };

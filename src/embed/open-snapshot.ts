@@ -3,7 +3,7 @@ import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../
 import { twoHistories } from "../backup/chain.ts";
 import { type Moment, whyNotFound } from "../backup/moment.ts";
 import { type Backup, nameOf, newestFirst, positionOf } from "../backup/names.ts";
-import { badConfig, StoreError } from "../base/errors.ts";
+import { badConfig, bareMessageOf, StoreError } from "../base/errors.ts";
 import { printable } from "../base/printable.ts";
 import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { nodeChecksum } from "../platform/node/checksum.ts";
@@ -91,7 +91,7 @@ async function despiteCorruption<T>(catalog: Catalog, open: () => Promise<T>): P
         continue;
       }
       if (first === undefined) throw error;
-      const last = error.message === first.message ? "" : `. Then: ${error.message.replace(/^quorate: /, "")}`;
+      const last = error.message === first.message ? "" : `. Then: ${bareMessageOf(error)}`;
       const message = `${first.message}. Corrupt: ${[...catalog.corrupt].join(", ")}${last}`;
       throw new StoreError("SNAPSHOT_CORRUPT", { message, cause: first });
     }

@@ -1,6 +1,6 @@
 import { AUTOPILOT_OPTIONS, type AutopilotOptions } from "../autopilot/options.ts";
 import { backupNeedsAutopilot } from "../backup/options.ts";
-import { badConfig, messageOf } from "../base/errors.ts";
+import { badConfig, bareMessageOf } from "../base/errors.ts";
 import {
   flag,
   isObject,
@@ -151,7 +151,7 @@ function checkAddress(name: string, url: string | undefined): void {
   try {
     if (url !== undefined) parseAddress(url);
   } catch (error) {
-    throw badConfig(`${name}: ${messageOf(error).replace(/^quorate: /, "")}`);
+    throw badConfig(`${name}: ${bareMessageOf(error)}`);
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import { type Abortable, Cancellation, onceAborted, unlessAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
-import { forCaller, messageOf, StoreError, timedOut } from "../base/errors.ts";
+import { bareMessageOf, forCaller, StoreError, timedOut } from "../base/errors.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 
 /** Options of a call that may block for a long time. */
@@ -67,7 +67,7 @@ export class CallContext implements Disposable {
   #timeoutError(what: ContextOptions["what"], timeoutMs: number): StoreError {
     if (what === undefined) return new StoreError("DEADLINE_EXCEEDED");
     const cause = this.#failure;
-    const why = cause === undefined ? "" : `: ${messageOf(cause).replace(/^quorate: /, "")}`;
+    const why = cause === undefined ? "" : `: ${bareMessageOf(cause)}`;
     return new StoreError("DEADLINE_EXCEEDED", { message: timedOut(what(), timeoutMs) + why, cause });
   }
 

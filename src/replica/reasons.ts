@@ -6,6 +6,7 @@ import { isSameCluster } from "../autopilot/report.ts";
 import { isEmpty, newestUpload } from "../backup/catalog.ts";
 import { isSealedElsewhere, MARKERS, targetFormatError } from "../backup/names.ts";
 import { hasOtherToken, newestGeneration, OTHER_TOKEN, OWN_TARGET, ownershipOf } from "../backup/ownership.ts";
+import { bareMessageOf } from "../base/errors.ts";
 import { formatId } from "../base/ids.ts";
 import { restartAdvice } from "../base/restart-advice.ts";
 import { isVoter } from "../raft/membership.ts";
@@ -117,7 +118,7 @@ function afterNetworkCause(facts: ReplicaFacts, search: Search, reason: string):
 
 function unreachable(dialErrors: readonly string[]): string | undefined {
   if (dialErrors.length === 0) return undefined;
-  const errors = dialErrors.map((error) => error.replace(/^quorate: /, "")).sort();
+  const errors = dialErrors.map((error) => bareMessageOf(error)).sort();
   const more = errors.length > DIAL_ERRORS_MAX ? `; and ${errors.length - DIAL_ERRORS_MAX} more` : "";
   return `no other replica can be reached (${errors.slice(0, DIAL_ERRORS_MAX).join("; ")}${more})`;
 }
@@ -228,7 +229,7 @@ function recoveryAdvice({ config, target }: ReplicaFacts): string {
 }
 
 function formatReason(format: number): string {
-  return targetFormatError(format).message.replace(/^quorate: /, "");
+  return bareMessageOf(targetFormatError(format));
 }
 
 /**

@@ -5,7 +5,14 @@
  */
 import { onceAborted } from "../base/abort.ts";
 import { encodeUtf8, get32 } from "../base/bytes.ts";
-import { malformedRequest, messageOf, outcomeWithoutResponse, StoreError, tooLarge } from "../base/errors.ts";
+import {
+  bareMessageOf,
+  malformedRequest,
+  messageOf,
+  outcomeWithoutResponse,
+  StoreError,
+  tooLarge,
+} from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
@@ -263,7 +270,7 @@ class SocketChannel implements ClientChannel {
   /** After a `CONNECTION_LOST`, the client goes on with other connections, so its calls may be retried. */
   #onAborted(reason: unknown): void {
     if (!StoreError.is(reason, "CONNECTION_LOST")) this.close();
-    else this.#finish("CONNECTION_LOST", reason.message.replace(/^quorate: /, ""));
+    else this.#finish("CONNECTION_LOST", bareMessageOf(reason));
   }
 
   /** Does nothing without credentials. Also succeeds if the cluster has authentication disabled. */

@@ -42,7 +42,15 @@
  * the proof, and gives no proof itself.
  */
 import { concatBytes, decodeUtf8, encodeUtf8, equalBytes, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
-import { badConfig, ERRORS, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
+import {
+  ALL_PREFIXES,
+  badConfig,
+  bareMessageOf,
+  ERRORS,
+  type ErrorCode,
+  messageOf,
+  StoreError,
+} from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, type MemberId, memberId } from "../base/ids.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
@@ -174,7 +182,7 @@ export class Handshake {
   reject(error: StoreError): void {
     if (this.#expects === "ended") return;
     this.connection.onClose = () => {};
-    this.connection.close(`${error.code}: ${error.message.replace(/^(quorate|etcdserver): /, "")}`);
+    this.connection.close(`${error.code}: ${bareMessageOf(error, ALL_PREFIXES)}`);
     this.#end(error, "this side");
   }
 

@@ -5,7 +5,7 @@
  */
 import { onceAborted } from "../base/abort.ts";
 import { encodeUtf8 } from "../base/bytes.ts";
-import { messageOf, StoreError } from "../base/errors.ts";
+import { bareMessageOf, StoreError } from "../base/errors.ts";
 import { clusterId, memberId } from "../base/ids.ts";
 import { silent } from "../platform/log.ts";
 import { type ClientChannel, connectChannel } from "./client-channel.ts";
@@ -85,7 +85,7 @@ export function peerClientDialer({ network, clock, random, hmac, secret }: PeerC
   };
   return (url, options) =>
     dial(url, options).catch((cause: unknown) => {
-      const why = messageOf(cause).replace(/^quorate: /, "");
+      const why = bareMessageOf(cause);
       throw new StoreError("UNAVAILABLE", { message: `quorate: ${why.includes(url) ? why : `${url}: ${why}`}`, cause });
     });
 }

@@ -1,7 +1,7 @@
 /** The web UI's connection to its member. It is open only while the tab is visible. */
 import { createContext } from "preact";
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { StoreError } from "../base/errors.ts";
+import { ALL_PREFIXES, bareMessageOf, StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { connectWithObserver } from "../client/connect-browser.ts";
 import type { ClientEvent } from "../client/events.ts";
@@ -191,7 +191,7 @@ export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   }, [mustLogIn]);
   return error === undefined || mustLogIn ? null : (
     <p class="banner" role="alert">
-      <Prose text={error.message.replace(/^(quorate|etcdserver): /, "")} />
+      <Prose text={bareMessageOf(error, ALL_PREFIXES)} />
     </p>
   );
 }

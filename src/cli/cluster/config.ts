@@ -4,7 +4,7 @@
  */
 import { basename, dirname, isAbsolute, join, resolve } from "node:path";
 import * as v from "valibot";
-import { StoreError } from "../../base/errors.ts";
+import { bareMessageOf, StoreError } from "../../base/errors.ts";
 import type { MemberTls } from "../../embed/tls.ts";
 import { quoted, runnableAnywhere } from "../../platform/node/own-command.ts";
 import { UI_MODES } from "../../protocol/request-table.ts";
@@ -248,7 +248,7 @@ function checkAdvertiseUrl(url: string, where: string, file: string): void {
   try {
     parseReachableAddress(url);
   } catch (error) {
-    throwBadConfig(file, `field "${where}": ${(error as Error).message.replace(/^quorate: /, "")}`);
+    throwBadConfig(file, `field "${where}": ${bareMessageOf(error)}`);
   }
 }
 
@@ -269,7 +269,7 @@ function checkAutoCompaction({ autoCompactionMode, autoCompactionRetention }: Cl
   try {
     parseRetention(autoCompactionMode ?? DEFAULTS.autoCompactionMode, autoCompactionRetention);
   } catch (error) {
-    if (StoreError.is(error)) throwBadConfig(file, error.message.replace(/^quorate: /, ""));
+    if (StoreError.is(error)) throwBadConfig(file, bareMessageOf(error));
     throw error;
   }
 }

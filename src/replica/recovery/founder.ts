@@ -19,7 +19,7 @@ import { newestGeneration } from "../../backup/ownership.ts";
 import { unlessAborted } from "../../base/abort.ts";
 import { fail } from "../../base/assert.ts";
 import { exponentialBackoff } from "../../base/backoff.ts";
-import { messageOf, StoreError } from "../../base/errors.ts";
+import { bareMessageOf, StoreError } from "../../base/errors.ts";
 import { type ClusterId, clusterId, type MemberId } from "../../base/ids.ts";
 import type { BackupTarget } from "../../platform/backup-target.ts";
 import { sleep } from "../../platform/clock.ts";
@@ -254,7 +254,7 @@ export class Founder {
     }
     const failures = this.#failure?.failures ?? 0;
     const backoffMs = exponentialBackoff(BACKOFF_MIN_MS, failures, BACKOFF_MAX_MS);
-    const text = `cannot start the cluster: ${messageOf(error).replace(/^quorate: /, "")}`;
+    const text = `cannot start the cluster: ${bareMessageOf(error)}`;
     this.#failure = { text, failures: failures + 1, until: now + backoffMs };
   }
 
@@ -342,7 +342,7 @@ export class Founder {
     requireAuthToStay();
     signal.throwIfAborted();
     const sealing = backups.seal(raftHost.soft.term, signal).catch((error: unknown) => {
-      throw cancelled(`the seal has failed: ${messageOf(error).replace(/^quorate: /, "")}`);
+      throw cancelled(`the seal has failed: ${bareMessageOf(error)}`);
     });
     await unlessAborted(sealing, signal, () => signal.reason);
     for (const deadline = clock.now() + SEAL_UPLOAD_MS; !backups.uploadSeal(); await sleep(clock, SEAL_POLL_MS)) {

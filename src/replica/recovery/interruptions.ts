@@ -1,5 +1,5 @@
 /** The errors of a `recover` that a stop or a lost connection has cut short. */
-import { ERRORS, messageOf, type Outcome, StoreError } from "../../base/errors.ts";
+import { bareMessageOf, ERRORS, messageOf, type Outcome, StoreError } from "../../base/errors.ts";
 
 /** A sentence that tells the operator whether an interrupted recovery may have happened. */
 export function effectOfRecovery(outcome: Outcome): string {
@@ -17,7 +17,7 @@ export function explainStop(error: unknown, what: string = "a replica has stoppe
   if (!StoreError.is(error, "STOPPED") || error.message !== ERRORS.STOPPED.message) return error;
   const { outcome, cause } = error;
   const isKnown = cause !== undefined && messageOf(cause) !== error.message;
-  const detail = isKnown ? ` (${messageOf(cause).replace(/^quorate: /, "")})` : "";
+  const detail = isKnown ? ` (${bareMessageOf(cause)})` : "";
   // The message asks to restart the stopped replica, because without it, the next recovery could take an older state.
   const message = `quorate: the recovery was cut short, because ${what}${detail}. ${effectOfRecovery(outcome)}. That replica may have the newest data, so run it again on its disk before the next try`;
   return new StoreError("STOPPED", { outcome, message, cause });

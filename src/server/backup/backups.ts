@@ -17,7 +17,7 @@ import { BACKUP_DEFAULTS } from "../../backup/options.ts";
 import { isOutdated } from "../../backup/retention.ts";
 import { fail, InvariantError } from "../../base/assert.ts";
 import { exponentialBackoff } from "../../base/backoff.ts";
-import { messageOf, StoreError } from "../../base/errors.ts";
+import { bareMessageOf, messageOf, StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { VERSION } from "../../base/version.ts";
 import { sleep } from "../../platform/clock.ts";
@@ -228,7 +228,7 @@ export class Backups implements RaftHostObserver {
     const { ownership } = this.#options.guard;
     if (ownership?.kind === "foreign") return `the backup target ${ownership.why}`;
     if (this.#hasAllWrites) return undefined;
-    return this.#logged?.replace(/^quorate: /, "") ?? "the upload has not ended in time";
+    return bareMessageOf(this.#logged ?? "the upload has not ended in time");
   }
 
   /**

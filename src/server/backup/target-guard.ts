@@ -7,7 +7,7 @@ import type { Marker } from "../../backup/names.ts";
 import type { BackupOptions } from "../../backup/options.ts";
 import { OWN_TARGET, type Ownership, ownershipOf } from "../../backup/ownership.ts";
 import { encodeUtf8 } from "../../base/bytes.ts";
-import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
+import { badConfig, bareMessageOf, messageOf, StoreError } from "../../base/errors.ts";
 import { NO_CLUSTER } from "../../base/ids.ts";
 import { detach, sleep } from "../../platform/clock.ts";
 import { BACKUP_FAILED } from "../../platform/log.ts";
@@ -195,7 +195,7 @@ export function targetIdOf({ checksum, backupUrl = "" }: Pick<RaftHostWorld, "ch
 }
 
 export function waitingForTarget(failure: string | undefined): string {
-  return `waiting for the backup target${failure === undefined ? "" : ` (${failure.replace(/^quorate: /, "")})`}`;
+  return `waiting for the backup target${failure === undefined ? "" : ` (${bareMessageOf(failure)})`}`;
 }
 
 export function targetNotUsed(why: string): StoreError {

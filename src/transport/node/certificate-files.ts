@@ -3,7 +3,7 @@ import { constants, X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
 import tls, { createSecureContext, type SecureContext, type SecureContextOptions } from "node:tls";
 import { isDeepStrictEqual } from "node:util";
-import { badConfig, isError, messageOf } from "../../base/errors.ts";
+import { badConfig, bareMessageOf, isError } from "../../base/errors.ts";
 import type { Logger } from "../../platform/log.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { readText } from "../../platform/node/files.ts";
@@ -93,7 +93,7 @@ export class CertificateFiles {
       this.#loadError = undefined;
       this.#log.info({ file: this.#files.certFile ?? this.#files.trustedCaFile }, "reloaded the certificates");
     } catch (error) {
-      const reason = textOf(error);
+      const reason = bareMessageOf(error);
       if (reason !== this.#loadError)
         this.#log.warn({ reason }, "the new certificates are invalid: keeping the previous ones");
       this.#loadError = reason;
@@ -126,7 +126,7 @@ export class CertificateFiles {
     } catch (error) {
       const files = Object.values(this.#files).filter((file) => file !== undefined);
       const isMismatch = isError(error) && "reason" in error && error.reason === "key values mismatch";
-      const reason = isMismatch ? `${keyFile} is not the key of ${certFile}` : textOf(error);
+      const reason = isMismatch ? `${keyFile} is not the key of ${certFile}` : bareMessageOf(error);
       this.#invalid = { pem, error: badConfig(`cannot use ${files.join(", ")}: ${reason}`, error) };
       throw this.#invalid.error;
     }
@@ -148,7 +148,7 @@ function read(file: string): string {
     // where the first has no final line break.
     return readText(file).replaceAll("-----BEGIN ", "\n$&");
   } catch (error) {
-    throw badConfig(`cannot read ${file}: ${textOf(error)}`, error);
+    throw badConfig(`cannot read ${file}: ${bareMessageOf(error)}`, error);
   }
 }
 
@@ -176,8 +176,4 @@ function withTrustAnchors(files: Pem): Omit<LoadedCertificates, "expiresAt"> {
   });
   const pem = ca === undefined ? files : { ...files, ca };
   return { files, pem, context: createSecureContext({ ...pem, ...TLS_POLICY }), staleAt };
-}
-
-function textOf(error: unknown): string {
-  return messageOf(error).replace(/^quorate: /, "");
 }
