@@ -1,7 +1,7 @@
 /** Chooses what the leader's executor does next. It is pure. `test/unit/autopilot/testdata/actions.txt` has examples. */
 import {
   areAllClosing,
-  hasHandoverFailed,
+  hasVoteHandoverFailed,
   isStaying,
   type Observation,
   type ObservedMember,
@@ -41,7 +41,7 @@ export type Action =
 /** Whether the cluster is sealed, or should be: all replicas are closing, or the closing voters have found no successor in time. */
 export function isSealedOrDue(policy: Policy, observation: Observation, leader: LeaderState): boolean {
   if (leader.isSealed) return true;
-  return leader.hasBackupTarget && (areAllClosing(observation) || hasHandoverFailed(policy, observation));
+  return leader.hasBackupTarget && (areAllClosing(observation) || hasVoteHandoverFailed(policy, observation));
 }
 
 export function nextAction(policy: Policy, observation: Observation, leader: LeaderState): Action {

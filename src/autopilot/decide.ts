@@ -240,7 +240,7 @@ export function isTooSlow(policy: Policy, member: ObservedMember): boolean {
  * Whether the closing voters have found no successor in time, and are about to take the quorum with them. With a backup
  * target, the leader then seals the cluster, so that the replicas that stay can found the next generation.
  */
-export function hasHandoverFailed(policy: Policy, { members }: Observation): boolean {
+export function hasVoteHandoverFailed(policy: Policy, { members }: Observation): boolean {
   const voters = members.filter(({ isLearner }) => !isLearner);
   const left = voters.filter(({ isConnected, isLate }) => isConnected && !isLate);
   const mayTakeOver = (member: ObservedMember): boolean =>

@@ -43,7 +43,7 @@ const RETRY_MS = 100;
  * How long the leader waits for all members to persist its write probe: an entry that changes nothing, and only shows
  * whose disk works.
  */
-const PROBE_WAIT_MS = 300;
+const WRITE_PROBE_WAIT_MS = 300;
 /**
  * How long the leader of a sealed cluster waits for the followers to apply the seal. A follower that exits without the
  * seal needs a snapshot at its next start.
@@ -53,7 +53,7 @@ const SEAL_FOLLOWERS_MS = 2_000;
  * For how long a write probe counts as proof that the members' disks work. After that, a change of the voters needs a
  * new probe.
  */
-const PROBE_VALID_MS = 1_000;
+const WRITE_PROBE_VALID_MS = 1_000;
 /** How often the leader decides again while a replica waits for it, or a learner gets its copy. */
 const POLL_MS = 10;
 /**
@@ -111,7 +111,7 @@ export class Executor {
    */
   #leading: { readonly term: Term; readonly since: number; hasTransferred: boolean; ids: MemberId[] } | undefined;
   /** The last term in which this leader has prepared the leadership transfer that its own removal causes. */
-  #preparedIn: Term | undefined;
+  #leadershipHandoverPreparedIn: Term | undefined;
   /** The decision whose work is in flight. The executor starts no other work meanwhile. */
   #pending: Decision | undefined;
   #timer: Timer | undefined;
@@ -120,7 +120,7 @@ export class Executor {
   #backoff = { level: 0, since: 0 };
   #suspects: readonly string[] = [];
   /** The last write probe: an entry that the leader has committed only to see which members persist it. */
-  #probe = { index: 0, at: -Infinity };
+  #writeProbe = { index: 0, at: -Infinity };
   /** Since when the leader has wanted to seal the cluster. Undefined while it does not. */
   #allClosingSince: number | undefined;
   /** When this member first ran as the leader of the sealed cluster. */
@@ -329,30 +329,31 @@ export class Executor {
     const wait = { kind: "wait", reason: decision.reason } as const;
     // A leader that removes itself also loses the leadership. Prepare that transfer first, because the write probe must
     // be recent when the change begins.
-    if (decision.remove.some(({ isLeader }) => isLeader) && this.#preparedIn !== raftHost.soft.term) {
-      this.#preparedIn = raftHost.soft.term;
-      this.#track(wait, raftHost.prepareHandover(drainMs));
+    if (decision.remove.some(({ isLeader }) => isLeader) && this.#leadershipHandoverPreparedIn !== raftHost.soft.term) {
+      this.#leadershipHandoverPreparedIn = raftHost.soft.term;
+      this.#track(wait, raftHost.prepareLeadershipHandover(drainMs));
       return wait;
     }
-    const ageMs = clock.now() - this.#probe.at;
-    if (ageMs >= PROBE_VALID_MS) {
-      this.#track(wait, this.#commitProbe());
+    const ageMs = clock.now() - this.#writeProbe.at;
+    if (ageMs >= WRITE_PROBE_VALID_MS) {
+      this.#track(wait, this.#commitWriteProbe());
       return wait;
     }
-    const behind = raftHost.status().progress.flatMap(({ id, match }) => (match < this.#probe.index ? [id] : []));
+    const behind = raftHost.status().progress.flatMap(({ id, match }) => (match < this.#writeProbe.index ? [id] : []));
     const { members } = observation;
-    if (ageMs < PROBE_WAIT_MS && members.some(({ id, isCaughtUp }) => isCaughtUp && behind.includes(id))) return wait;
+    if (ageMs < WRITE_PROBE_WAIT_MS && members.some(({ id, isCaughtUp }) => isCaughtUp && behind.includes(id)))
+      return wait;
     const confirmed = members.map((each) => (behind.includes(each.id) ? { ...each, isCaughtUp: false } : each));
     return decide(policy, { ...observation, members: confirmed });
   }
 
   /** Commits a write probe. The entry publishes this member's record again, so it changes nothing. */
-  async #commitProbe(): Promise<void> {
+  async #commitWriteProbe(): Promise<void> {
     const { raftHost, clock } = this.#options;
     const { id, name, clientUrls } = raftHost.machine.members().find((member) => member.id === raftHost.id)!;
     const index = raftHost.status().lastIndex + 1;
     await raftHost.propose({ kind: "memberPublish", id, name, clientUrls }, clock.now() + STEP_TIMEOUT_MS);
-    this.#probe = { index, at: clock.now() };
+    this.#writeProbe = { index, at: clock.now() };
   }
 
   #observe(sight: Sight): Observation & { readonly shortages: readonly Shortage[] } {

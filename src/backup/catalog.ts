@@ -32,7 +32,10 @@ const CALL_TIMEOUT_MS = 8_000;
 /** An upload or a download fails after this long without progress. */
 const STALL_TIMEOUT_MS = 60_000;
 const PROBES = "probes/";
-/** A probe of this age was left by a killed process. To delete one that is in use would make the target look unsafe. */
+/**
+ * A target probe of this age was left by a killed process. To delete one that is in use would make the target look
+ * unsafe.
+ */
 const ABANDONED_MS = 3_600_000;
 const WRITE_PROBE = "writable";
 /** A larger text reads as an empty one, which is malformed. */
@@ -85,7 +88,7 @@ export class Catalog {
   #newest: Marker | undefined;
   /** The unknown format that a later release has announced, as of the last listing. */
   #announced: number | undefined;
-  /** Set once a probe has passed. Resolves when its objects are removed. */
+  /** Set once a target probe has passed. Resolves when its objects are removed. */
   #probed: Promise<void> | undefined;
   /** The overlaps of old objects that the last comparison has found to agree, by their names. A recovery compares twice. */
   #agreeing: ReadonlySet<string> = new Set();
@@ -183,7 +186,7 @@ export class Catalog {
   }
 
   /**
-   * Tests create-if-absent on a new object, and returns the probes to remove. Each start after a clean stop waits for
+   * Tests create-if-absent on a new object, and returns the target probes to remove. Each start after a clean stop waits for
    * these four round trips.
    */
   async #probe(isRetry: boolean = false): Promise<readonly string[]> {
@@ -227,7 +230,7 @@ export class Catalog {
     return responses.filter((isCreated) => isCreated === true).length;
   }
 
-  /** Never throws, because a later probe removes what is left. */
+  /** Never throws, because a later target probe removes what is left. */
   async #removeProbes(names: readonly string[]): Promise<void> {
     try {
       for (const name of names) await this.#call(CALL_TIMEOUT_MS, (signal) => this.#target.delete(name, signal));

@@ -233,7 +233,7 @@ export class KeyRecords {
     const slab = this.#newSlab(words, words.length);
     this.#live += words.length;
     for (let at = 0; at < words.length; at += sizeAt(words, at)) {
-      // Checksums do not prove that the sender of a checkpoint is correct.
+      // Checksums do not prove that the sender of an index checkpoint is correct.
       const fits = words[at + 1]! <= words.byteLength && words[at + 2]! > 0 && words[at + 2]! <= words.length;
       if (!fits || at + sizeAt(words, at) > words.length) fail("kv-index", "an entry of the saved index is malformed");
       words[at] = number(words[at]!);

@@ -31,7 +31,7 @@ export type Renewal =
   /** The deadline has moved. Acknowledge the renewal after the ReadIndex round. */
   | "renewed"
   /**
-   * The deadline has moved, but a new leader would start from an older checkpoint. So propose to remove it,
+   * The deadline has moved, but a new leader would start from an older lease checkpoint. So propose to remove it,
    * and renew again once that is applied.
    */
   | "checkpointed"
@@ -77,7 +77,7 @@ export class Expiry {
   readonly #revoking = new Map<number, number>();
   /** The leases of the `Checkpoints` in flight, if there are any. */
   #checkpointing: Set<LeaseId> | undefined;
-  /** The same for each entry of a handover. These do not wait for each other. */
+  /** The same for each entry of a leadership handover. These do not wait for each other. */
   readonly #handoverEntries = new Map<Checkpoints, Set<LeaseId>>();
   /** The timers of leases from before this term count from here, however late they start. */
   readonly #promotedAt: number;
@@ -217,7 +217,7 @@ export class Expiry {
       const lease = this.#lessor.lookup(id);
       // A lease that was renewed meanwhile has its next time already.
       if (lease?.expiresAt !== NO_CHECKPOINT || this.#checkpointTimes.get(lease.slot) < Infinity) continue;
-      // An applied entry leaves no checkpoint if the remaining TTL was rounded up to the full TTL.
+      // An applied entry leaves no lease checkpoint if the remaining TTL was rounded up to the full TTL.
       if (outcome === "rejected") this.#checkpointTimes.set(lease.slot, this.#now);
       else this.#scheduleCheckpoint(lease.slot, this.deadlineOf(lease));
     }
@@ -225,7 +225,7 @@ export class Expiry {
   }
 
   /**
-   * Returns an entry to propose before a handover. It advances the lease clock, and has checkpoints of these leases,
+   * Returns an entry to propose before a leadership handover. It advances the lease clock, and has checkpoints of these leases,
    * however little time they have left.
    */
   handoverEntry(leases: readonly Lease[], now: number): Checkpoints {

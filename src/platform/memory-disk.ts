@@ -232,7 +232,7 @@ export class MemoryDisk implements Disk {
   }
 
   /**
-   * Takes a checkpoint of the durable state. The returned function rolls the disk back to it, like restoring the
+   * Saves a copy of the durable state. The returned function rolls the disk back to it, like restoring the
    * snapshot of a virtual machine, or makes another disk a copy of it. Call it while no process runs there.
    */
   checkpoint(): (into?: MemoryDisk) => void {

@@ -46,11 +46,11 @@ import type { PinnedSpace, Reader } from "./state/pinned-space.ts";
 
 /** Backpressure: etcd rejects new proposals above this many committed and unapplied entries (etcd-semantics 0.1). */
 const APPLY_BACKLOG_MAX = 5_000;
-/** The most pending proposals of the member itself. Only keep-alives that remove checkpoints can make so many. */
+/** The most pending proposals of the member itself. Only keep-alives that remove lease checkpoints can make so many. */
 const OWN_PROPOSALS_MAX = 50_000;
 /** Latency is sampled for one in this many commands, because reading the clock costs time. */
 const LATENCY_SAMPLE_INTERVAL = 4;
-/** The longest time for which a leader prepares a handover. */
+/** The longest time for which a leader prepares a leadership handover. */
 const PREPARE_HANDOVER_MS_MAX = 2_000;
 /** How often a wait checks its condition. */
 const POLL_MS = 5;
@@ -518,10 +518,10 @@ export class RaftHost {
     await this.#waitUntil(isOver, 2 * this.#options.electionTimeoutMs);
   }
 
-  /** A planned `transferLeadership`, with `prepareHandover` before it. */
+  /** A planned `transferLeadership`, with `prepareLeadershipHandover` before it. */
   async handOver(candidates?: readonly MemberId[], limitMs?: number): Promise<void> {
     if (this.#bestTransferee(candidates) === undefined) return;
-    await this.prepareHandover(limitMs);
+    await this.prepareLeadershipHandover(limitMs);
     if (!this.isStopped) await this.transferLeadership(candidates);
   }
 
@@ -529,7 +529,7 @@ export class RaftHost {
    * Lets the observers record what only this leader knows, for at most `limitMs`. The next leader can do without it. So
    * a leader with a slow disk does not wait: it delays all writes.
    */
-  async prepareHandover(limitMs: number = Infinity): Promise<void> {
+  async prepareLeadershipHandover(limitMs: number = Infinity): Promise<void> {
     const { clock } = this.#world;
     const deadline = clock.now() + Math.min(limitMs, PREPARE_HANDOVER_MS_MAX);
     const isOver = (): boolean => {
@@ -543,7 +543,7 @@ export class RaftHost {
     const timer = clock.every(POLL_MS, () => {
       if (isOver()) over.resolve();
     });
-    const prepared = Promise.all(this.#observers.map((observer) => observer.beforeHandover?.(isOver)));
+    const prepared = Promise.all(this.#observers.map((observer) => observer.beforeLeadershipHandover?.(isOver)));
     await Promise.race([prepared, over.promise]).finally(() => timer.cancel());
   }
 
@@ -633,7 +633,7 @@ export class RaftHost {
     this.#halt();
     this.#parts.proposals.failAll(error.code, error);
     this.#parts.reads.failAll(error);
-    // Without the checkpoint, the next start verifies every record, and trusts nothing that was in this member's memory.
+    // Without the index checkpoint, the next start verifies every record, and trusts nothing that was in this member's memory.
     const isSuspect = error.code === "STATE_CORRUPT" || error.code === "INTERNAL";
     void this.#parts
       .close(() => (isSuspect ? this.#parts.checkpointer.remove() : undefined))

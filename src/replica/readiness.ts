@@ -17,7 +17,7 @@ export interface Readiness {
    * The replica has finished joining its cluster: it has voted, or the leader has said that it has all the data that it
    * should have. This stays true within a generation.
    */
-  readonly hasSettled: boolean;
+  readonly hasFinishedJoining: boolean;
   /** The cluster is new, and makes clients wait until it has its voters. */
   readonly holdsClients: boolean;
   /** The clients in this process should send their calls to the replica's own member, instead of other voters. */
@@ -61,12 +61,14 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const votes = member !== undefined && isVoter(member.conf, id);
   // A spare whose copy of the data has failed does not become ready. Otherwise a deploy could replace all members by
   // such spares.
-  const maySettle = facts.failedCopy === undefined || member !== undefined;
+  const mayFinishJoining = facts.failedCopy === undefined || member !== undefined;
   // A new voter is ready only when its swap is complete. Until then, the cluster needs the quorum of the old voters, so
   // a deploy must not stop the next one.
   const isTakingOver = votes && isJoint(member.conf) && !member.conf.votersOutgoing.includes(id);
-  const hasSettled =
-    last?.hasSettled === true || (votes && !isTakingOver) || (maySettle && plan?.settled.includes(id) === true);
+  const hasFinishedJoining =
+    last?.hasFinishedJoining === true ||
+    (votes && !isTakingOver) ||
+    (mayFinishJoining && plan?.settled.includes(id) === true);
   // If the cluster has a leader whose plan has not arrived yet, keep what the last plan said.
   const isHeld = plan === undefined ? view?.leader !== undefined && last?.holdsClients === true : plan.isForming;
   const holdsClients = isHeld || isGathering(facts);
@@ -82,11 +84,11 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const mayServe = running?.cluster !== undefined && !holdsClients && !facts.isOver;
 
   const voter = votes ? member : undefined;
-  const problem = problemOf(facts, search, voter) ?? (hasSettled ? undefined : shortageReason(facts));
-  const reason = problem ?? copyingReason(hasSettled, holdsClients, voter);
+  const problem = problemOf(facts, search, voter) ?? (hasFinishedJoining ? undefined : shortageReason(facts));
+  const reason = problem ?? copyingReason(hasFinishedJoining, holdsClients, voter);
   return {
     cluster,
-    hasSettled,
+    hasFinishedJoining,
     holdsClients,
     usesMember: mayServe && !(isImpaired && staying.length > 0),
     warnAfterMs: problem === undefined ? WARN_AFTER_COPYING_MS : WARN_AFTER_MS,
@@ -153,12 +155,12 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
  * ready.
  */
 function copyingReason(
-  hasSettled: boolean,
+  hasFinishedJoining: boolean,
   holdsClients: boolean,
   voter: RunningMember | undefined,
 ): string | undefined {
   if (holdsClients) return "the new cluster is adding its voters";
-  return hasSettled && (voter === undefined || voter.cluster !== undefined) ? undefined : "joining the cluster";
+  return hasFinishedJoining && (voter === undefined || voter.cluster !== undefined) ? undefined : "joining the cluster";
 }
 
 /** Whether the replica has read the backup target, or has failed to, and cannot make progress by itself now. */

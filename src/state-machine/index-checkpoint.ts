@@ -14,7 +14,7 @@ export interface IndexPart {
   readonly bytes: Uint8Array;
 }
 
-/** The number that a key gets when the checkpoint is loaded, and its lease. */
+/** The number that a key gets when the index checkpoint is loaded, and its lease. */
 type Attachment = readonly [key: number, lease: LeaseId];
 
 /** Copies the key index as of revision `upTo`, in parts, and returns the number of records. `undefined` is a place to pause. */

@@ -97,7 +97,7 @@ export class Block {
     return block;
   }
 
-  /** For a checkpoint. */
+  /** For an index checkpoint. */
   write(writer: ByteWriter): void {
     writer.counter(this.main);
     writer.u32(this.sub);

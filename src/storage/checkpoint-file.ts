@@ -1,5 +1,5 @@
 /**
- * The file of a checkpoint: a sequence of parts, each of a few dozen KiB (docs/internals/file-format.md). It is inside
+ * The file of an index checkpoint: a sequence of parts, each of a few dozen KiB (docs/internals/file-format.md). It is inside
  * the directory of its state, so whatever removes or replaces the state also removes the checkpoint.
  *
  *    header | part | header | part | ... | header of the kind `END`
@@ -25,7 +25,7 @@ export const checkpointDirectory = (statePath: string): string => `${statePath}/
 export const checkpointPath = (statePath: string): string => `${checkpointDirectory(statePath)}/checkpoint`;
 
 /**
- * Replaces the checkpoint atomically. The bytes of a part may be reused for the next one. If `parts` throws or a write
+ * Replaces the index checkpoint atomically. The bytes of a part may be reused for the next one. If `parts` throws or a write
  * fails, the old checkpoint stays. The file is fsynced after every `syncBytes`, and at its end.
  */
 export async function writeCheckpoint(
@@ -85,10 +85,10 @@ async function writeParts(
   }
 }
 
-/** Verifies a checkpoint, and splits it into its parts. */
+/** Verifies an index checkpoint, and splits it into its parts. */
 export class CheckpointDecoder {
   readonly #checksum: Checksum;
-  /** The length of the next piece: a part and the header after it. 0 at the end of the checkpoint. */
+  /** The length of the next piece: a part and the header after it. 0 at the end of the index checkpoint. */
   needed: number = HEADER_BYTES;
   #kind = END;
   #crc = 0;

@@ -46,7 +46,7 @@ export interface DataDir {
   /** The state at opening. A snapshot that is installed later replaces it. */
   readonly state: StateBackend;
   readonly recovered: Recovered;
-  /** `state` has a checkpoint, and LevelDB's tables of its revisions are not verified yet. */
+  /** `state` has an index checkpoint, and LevelDB's tables of its revisions are not verified yet. */
   readonly hasCheckpoint: boolean;
   /** Stop it before you await a flush or an append of a member that closes. */
   readonly retry: DescriptorRetry;
@@ -84,7 +84,7 @@ export interface OpenOptions {
   /** The size at which a WAL segment is full. Default `SEGMENT_BYTES`. */
   readonly segmentBytes?: number | undefined;
   readonly valueCacheBytes?: number | undefined;
-  /** Whether to look for a checkpoint. Default false. */
+  /** Whether to look for an index checkpoint. Default false. */
   readonly usesCheckpoint?: boolean;
 }
 

@@ -38,7 +38,7 @@ export class SpaceTracker {
     return space;
   }
 
-  /** For a checkpoint. */
+  /** For an index checkpoint. */
   write(writer: ByteWriter): void {
     writer.u32(this.#from.length);
     for (const [i, from] of this.#from.entries()) {

@@ -93,7 +93,7 @@ export interface OpenStateOptions {
   readonly values?: ValueLog;
   /** The inventory of the records, if they were just written. Absent: `StateBackend.scan` takes it. */
   readonly inventory?: Inventory;
-  /** A checkpoint has the revisions, so LevelDB's tables are not verified there before `verifyTables`. */
+  /** An index checkpoint has the revisions, so LevelDB's tables are not verified there before `verifyTables`. */
   readonly hasCheckpoint?: boolean;
   /** Default: that of a large machine. */
   readonly valueCacheBytes?: number | undefined;
@@ -163,7 +163,9 @@ export class StateBackend {
   #inventory: Inventory;
   /** False until the first scan, unless `open` got the inventory. Until then, no flushed revision is read or dropped. */
   #hasInventory: boolean;
-  /** Grows whenever a revision is dropped or large values are relocated. Each time, a checkpoint becomes stale. */
+  /**
+   * Grows whenever a revision is dropped or large values are relocated. Each time, an index checkpoint becomes stale.
+   */
   rewrites: number = 0;
   /** Bytes of the records that were removed since the last `reclaim`. */
   droppedBytes: number = 0;
@@ -522,8 +524,8 @@ export class StateBackend {
   }
 
   /**
-   * Passes the records of the flushed state to `visit`, in key order, and takes the inventory. If `scan` has loaded a
-   * checkpoint, it skips the revisions in it. Throws `STATE_CORRUPT`: see `StateScan.run`.
+   * Passes the records of the flushed state to `visit`, in key order, and takes the inventory. If `scan` has loaded an
+   * index checkpoint, it skips the revisions in it. Throws `STATE_CORRUPT`: see `StateScan.run`.
    */
   async scan(visit: RecordVisitor, scan: StateScan = new StateScan()): Promise<void> {
     const pin = this.#pin();
@@ -561,7 +563,7 @@ export class StateBackend {
   }
 
   /**
-   * Verifies the state as it is flushed now, like `open` and `scan` without a checkpoint, while the member runs. No
+   * Verifies the state as it is flushed now, like `open` and `scan` without an index checkpoint, while the member runs. No
    * segment of the value log is removed meanwhile. If `pace` rejects, the scrub ends with that error. Returns the
    * `totals` that it has found.
    */
@@ -586,7 +588,7 @@ export class StateBackend {
   }
 
   /**
-   * The parts of a checkpoint that `StateScan.load` takes. They are valid only as long as `rewrites` stays the same.
+   * The parts of an index checkpoint that `StateScan.load` takes. They are valid only as long as `rewrites` stays the same.
    * `undefined` while a flush is in flight, or dropped revisions wait for one.
    */
   encodeInventory(): Iterable<Uint8Array> | undefined {

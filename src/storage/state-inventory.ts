@@ -1,6 +1,6 @@
 /**
  * The inventory of a state database: what a member keeps in memory about its flushed records. A scan of all records
- * takes the inventory, and each flush updates it. A checkpoint saves the part about revisions, so that the next start
+ * takes the inventory, and each flush updates it. An index checkpoint saves the part about revisions, so that the next start
  * scans only the records that came later.
  */
 import { ByteReader, type ByteWriter, encode } from "../base/binary.ts";
@@ -56,13 +56,13 @@ export function totalsOf(inventory: Inventory, usage: ReadonlyMap<number, Segmen
 /** Gets the key and the payload of a record. It may keep the payload, but must copy the key. */
 export type RecordVisitor = (key: Uint8Array, value: Uint8Array) => void;
 
-/** Takes an inventory: from the records of a database, or from a checkpoint and the records after it. */
+/** Takes an inventory: from the records of a database, or from an index checkpoint and the records after it. */
 export class StateScan {
   readonly inventory: Inventory = new Inventory();
   /** The live values in each segment of the value log. */
   readonly usage: Map<number, SegmentUsage> = new Map();
   #found = new KeyspaceChecksum();
-  /** The checkpoint has the revisions up to this one. `undefined` without a checkpoint. */
+  /** The index checkpoint has the revisions up to this one. `undefined` without a checkpoint. */
   upTo: number | undefined;
 
   /** Takes the next part that `encodeInventory` has made. Throws a `RangeError` if it is malformed. */
@@ -91,7 +91,7 @@ export class StateScan {
   }
 
   /**
-   * Passes the records that the checkpoint lacks to `visit`, in key order, and verifies each. Throws `STATE_CORRUPT` if
+   * Passes the records that the index checkpoint lacks to `visit`, in key order, and verifies each. Throws `STATE_CORRUPT` if
    * one is corrupt. Also if the counts and checksums of the key spaces differ from `expected`: then a record is
    * missing, or the checkpoint is stale.
    */

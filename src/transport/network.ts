@@ -83,7 +83,7 @@ export interface BrowserRequest {
 
 /**
  * What a new HTTP/2 connection gets while it has sent no request. A gRPC client sends none before the server's settings, and
- * meanwhile its calls wait, or use another server. Other clients, such as browsers and probes, do not wait.
+ * meanwhile its calls wait, or use another server. Other clients, such as browsers and health probes, do not wait.
  *
  * "accept" sends the settings, "delay" sends them after a second, and "refuse" closes the connection without them.
  */

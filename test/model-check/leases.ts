@@ -341,7 +341,7 @@ class Member implements Live<Input & Moment, Output> {
 
   async #prepare(): Promise<void> {
     this.#preparations += 1;
-    await this.#expirer.beforeHandover(() => false).catch((error: unknown) => (this.#crash = error));
+    await this.#expirer.beforeLeadershipHandover(() => false).catch((error: unknown) => (this.#crash = error));
     this.#preparations -= 1;
   }
 

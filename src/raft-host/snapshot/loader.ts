@@ -15,25 +15,25 @@ import { finishStateMachine, loadStateMachine, stateMachineLoader } from "../sta
 export class SnapshotLoader {
   readonly #world: CheckpointWorld;
   readonly #decoder: CheckpointDecoder;
-  /** `undefined` once the checkpoint is complete, has failed, or can no longer come. */
+  /** `undefined` once the index checkpoint is complete, has failed, or can no longer come. */
   #incoming: CheckpointLoader | undefined;
   /** The piece that the decoder needs next, and how much of it has arrived. */
   #piece = EMPTY;
   #filled = 0;
   #checkpoint: CheckpointLoader | undefined;
   #loader: StateMachineLoader;
-  /** The revisions of the snapshot that the checkpoint must have. */
+  /** The revisions of the snapshot that the index checkpoint must have. */
   #skipped = 0;
 
   constructor(world: CheckpointWorld) {
     this.#world = world;
     this.#decoder = new CheckpointDecoder(world.checksum);
-    // A member without checkpoints runs no scrub, which would verify the index.
+    // A member without index checkpoints runs no scrub, which would verify the index.
     this.#incoming = world.checkpointRevisions === undefined ? undefined : new CheckpointLoader(world);
     this.#loader = stateMachineLoader(world);
   }
 
-  /** Takes the next bytes of the sender's checkpoint file. Never rejects. */
+  /** Takes the next bytes of the sender's index checkpoint file. Never rejects. */
   async checkpoint(bytes: Uint8Array): Promise<void> {
     const [incoming, decoder] = [this.#incoming, this.#decoder];
     if (incoming === undefined) return;

@@ -53,7 +53,7 @@ export interface SenderHost {
   readonly snapshot: () => StateSnapshot;
   /** Open snapshots keep so much space from being freed that writes may have to stop. */
   readonly isTooMuchPinned: () => boolean;
-  /** The file of that state's checkpoint, in chunks. It may be empty or incomplete. */
+  /** The file of that state's index checkpoint, in chunks. It may be empty or incomplete. */
   readonly checkpoint: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
   /** The configuration at the index of this state. It may be older than the current configuration (N1, B35). */
   readonly confOf: (state: StateSnapshot) => Promise<ConfState>;

@@ -52,7 +52,7 @@ export function weightOf({ revisions, revisionBytes }: Pick<Inventory, "revision
 }
 
 /**
- * The parts of a checkpoint of the flushed state, with `undefined` where the caller may pause. Stop as soon as
+ * The parts of an index checkpoint of the flushed state, with `undefined` where the caller may pause. Stop as soon as
  * `state.rewrites` changes. Returns `undefined` if the state cannot be saved before the next flush has completed.
  */
 export function checkpointOf(
@@ -75,7 +75,7 @@ export function checkpointOf(
   })();
 }
 
-/** Loads the state machine from the checkpoint if that works, and otherwise from all records. */
+/** Loads the state machine from the index checkpoint if that works, and otherwise from all records. */
 export async function loadWithCheckpoint(
   { state, hasCheckpoint }: Pick<DataDir, "state" | "hasCheckpoint">,
   world: CheckpointWorld,
@@ -115,7 +115,7 @@ async function loadCheckpoint(state: StateBackend, world: CheckpointWorld): Prom
   return { machine, checkpoint: { weight } };
 }
 
-/** Builds a state machine from the parts of a checkpoint and the later records. Each method throws if they do not fit. */
+/** Builds a state machine from the parts of an index checkpoint and the later records. Each method throws if they do not fit. */
 export class CheckpointLoader {
   readonly scan: StateScan = new StateScan();
   readonly #world: CheckpointWorld;
@@ -139,7 +139,7 @@ export class CheckpointLoader {
     else this.#loader.loadIndex({ kind: kind === KIND.keys ? "keys" : "leases", bytes });
   }
 
-  /** Call this after the last part. Returns the loader for the records that the checkpoint lacks. */
+  /** Call this after the last part. Returns the loader for the records that the index checkpoint lacks. */
   async finishIndex(): Promise<StateMachineLoader> {
     await loadInSlices(this.#world.clock, (budget) => this.#loader.finishIndex(budget));
     return this.#loader;

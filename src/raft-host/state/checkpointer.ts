@@ -1,5 +1,5 @@
 /**
- * Decides when the checkpoint of one state is written (checkpoint.ts). After a start from a checkpoint, it also runs the
+ * Decides when the index checkpoint of one state is written (checkpoint.ts). After a start from a checkpoint, it also runs the
  * scrub: it verifies in the background all that a start without a checkpoint verifies, and compares each revision with
  * the loaded index.
  */
@@ -22,12 +22,12 @@ import { type PinnedSpace, tooMuchPinned } from "./pinned-space.ts";
 
 const CHECK_INTERVAL_MS = 1_000;
 /**
- * A new checkpoint is due when the old one lacks this fraction of the revisions. The next start may wait for a stop. So
+ * A new index checkpoint is due when the old one lacks this fraction of the revisions. The next start may wait for a stop. So
  * a stop writes one only if that takes less time than it saves the start.
  */
 const DUE_FRACTION = { background: 1 / 8, stop: 1 / 2 } as const;
 /**
- * How long a checkpoint in the background waits after the last one or the start, for each revision. That limits
+ * How long an index checkpoint in the background waits after the last one or the start, for each revision. That limits
  * checkpoints to about 1 % of one CPU, and keeps them out of a bulk load.
  */
 const INTERVAL_MS_PER_REVISION = 0.2;
@@ -35,11 +35,17 @@ const INTERVAL_MS_PER_REVISION = 0.2;
 const INTERVAL_MIN_MULTIPLE = 30;
 /** Background work pauses this long after each slice, which takes less than a millisecond. */
 const PAUSE_MS = 1;
-/** A checkpoint in the background is fsynced in pieces of this size, because a larger fsync delays those of the WAL. */
+/**
+ * An index checkpoint in the background is fsynced in pieces of this size, because a larger fsync delays those of the
+ * WAL.
+ */
 const SYNC_BYTES = 128 << 10;
 const SCRUB_SLICE_BYTES = 32 << 10;
 const RETRY_MS = 60_000;
-/** A checkpoint takes at most this fraction of the disk's free space. If it filled the disk, the member would stop. */
+/**
+ * An index checkpoint takes at most this fraction of the disk's free space. If it filled the disk, the member would
+ * stop.
+ */
 const FREE_SPACE_FRACTION = 1 / 2;
 
 export interface CheckpointerOptions {
@@ -49,18 +55,20 @@ export interface CheckpointerOptions {
   /** The checkpoint from which the key index was loaded, if any. */
   readonly loaded: LoadedCheckpoint | undefined;
   readonly pinned: Pick<PinnedSpace, "isOverLimit" | "addScrub">;
-  /** A removed member never starts again, and a failed one releases its directory. Neither writes a checkpoint. */
+  /**
+   * A removed member never starts again, and a failed one releases its directory. Neither writes an index checkpoint.
+   */
   readonly isOver: () => boolean;
   readonly onFailure: (error: unknown) => void;
 }
 
 export class Checkpointer {
   readonly #options: CheckpointerOptions;
-  /** The checkpoint on the disk. It is stale once `state.rewrites` differs. */
+  /** The index checkpoint on the disk. It is stale once `state.rewrites` differs. */
   #saved: { readonly weight: number; readonly rewrites: number } | undefined;
   #timer: Timer | undefined;
   #writing: Promise<void> | undefined;
-  /** The interval before the next checkpoint begins at this time. */
+  /** The interval before the next index checkpoint begins at this time. */
   #waitsSince = 0;
   #retryScrubAt = Infinity;
   #isStopped = false;
@@ -92,7 +100,7 @@ export class Checkpointer {
     const revisions = Math.max(state.flushed.revisions, INTERVAL_MIN_MULTIPLE * world.checkpointRevisions!);
     const hasWaited = now >= this.#waitsSince + INTERVAL_MS_PER_REVISION * revisions;
     let work: Promise<void> | undefined;
-    // The next start would load a stale checkpoint in vain.
+    // The next start would load a stale index checkpoint in vain.
     if (this.#isStale) work = this.remove();
     else if (hasWaited && !machine.compactionPending && !state.wantsFlush) work = this.#write(true);
     this.#writing = work?.finally(() => {
@@ -107,7 +115,9 @@ export class Checkpointer {
     await Promise.all([this.#writing, this.scrubbed]);
   }
 
-  /** For a clean stop, after the last flush and after `stop`: writes a checkpoint if one is due, without pauses. */
+  /**
+   * For a clean stop, after the last flush and after `stop`: writes an index checkpoint if one is due, without pauses.
+   */
   writeLast(): Promise<void> {
     this.#writing = this.#isStale ? this.remove().then(() => this.#write(false)) : this.#write(false);
     return this.#writing;
@@ -117,7 +127,7 @@ export class Checkpointer {
     return this.#saved !== undefined && this.#saved.rewrites !== this.#options.state.rewrites;
   }
 
-  /** The file of the checkpoint, for a follower that gets a snapshot. It ends early if there is none or a read fails. */
+  /** The file of the index checkpoint, for a follower that gets a snapshot. It ends early if there is none or a read fails. */
   async *stream(): AsyncGenerator<Uint8Array, void, undefined> {
     const { world, state } = this.#options;
     if (!this.#saved?.weight || this.#isStale) return;
@@ -146,7 +156,7 @@ export class Checkpointer {
     });
   }
 
-  /** Writes a checkpoint if one is due. Never rejects, because the member needs none. */
+  /** Writes an index checkpoint if one is due. Never rejects, because the member needs none. */
   async #write(isBackground: boolean): Promise<void> {
     const { world, state, machine, isOver } = this.#options;
     const { disk, clock, checksum, log, checkpointRevisions = Infinity } = world;

@@ -32,7 +32,7 @@ const REVOKES_MIN = 256;
 const CHECKPOINTS_MAX = 1_000;
 /** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
 const LEASES_PER_ITERATION = 2_000;
-/** The maximum number of entries that a handover has in flight. Each write waits for those before it. */
+/** The maximum number of entries that a leadership handover has in flight. Each write waits for those before it. */
 const HANDOVER_ENTRIES_MAX = 4;
 
 export interface LeaseExpirerOptions {
@@ -49,11 +49,11 @@ export interface Primary {
   readonly expiry: Expiry;
   /** By slot, the callers that wait for a revoke. */
   readonly revokeWaiters: Map<number, Set<() => void>>;
-  /** By slot, the removals of checkpoints that are in flight. */
+  /** By slot, the removals of lease checkpoints that are in flight. */
   readonly clearing: Map<number, Promise<void>>;
   /** How many keys the revokes in flight delete, as counted when each was proposed. */
   keysInFlight: number;
-  /** Set until all entries of a handover are settled. */
+  /** Set until all entries of a leadership handover are settled. */
   handover: Promise<void> | undefined;
 }
 
@@ -85,7 +85,7 @@ export class LeaseExpirer implements RaftHostObserver {
     this.#demote();
   }
 
-  /** All checkpoints of earlier leaders are applied now. */
+  /** All lease checkpoints of earlier leaders are applied now. */
   onTermApplied(): void {
     this.onRoleChange();
   }
@@ -116,7 +116,7 @@ export class LeaseExpirer implements RaftHostObserver {
     const { role, term } = soft;
     if (this.#primary !== undefined && !this.isCurrent(this.#primary)) this.#demote();
     if (this.#primary !== undefined || role !== "leader") return;
-    // All checkpoints of earlier leaders come before the first entry of this term.
+    // All lease checkpoints of earlier leaders come before the first entry of this term.
     if (machine.applied.term !== term) return;
     const expiry = new Expiry(machine.lessor, clock.now(), {
       isDedicated: (lease) => isDedicatedToOnlyKey(machine.store, lease),
@@ -135,7 +135,7 @@ export class LeaseExpirer implements RaftHostObserver {
   }
 
   /** Checkpoints the keys with a `ttl`, so that the next leader does not start them again. Concurrent callers share this. */
-  async beforeHandover(isOver: () => boolean): Promise<void> {
+  async beforeLeadershipHandover(isOver: () => boolean): Promise<void> {
     const primary = this.#primary;
     if (primary === undefined || !this.isCurrent(primary)) return;
     primary.handover ??= this.#checkpointDedicated(primary, isOver).finally(() => {

@@ -28,7 +28,7 @@ const alarmsOf = (service: Service): readonly string[] => service.alarms().map((
 
 async function read(service: Service, serializable: boolean, timeoutMs = service.requestTimeoutMs): Promise<void> {
   const { applyLagMs } = service;
-  // The read would wait for its whole timeout. A probe times out long before that, and would never see the reason.
+  // The read would wait for its whole timeout. A health probe times out long before that, and would never see the reason.
   if (!serializable && applyLagMs > APPLY_LAG_MS_MAX) {
     throw new Error(`applying is stalled: a committed entry has waited for ${Math.round(applyLagMs / 1_000)} s`);
   }
@@ -68,7 +68,7 @@ export class HealthEndpoints {
       return;
     }
     serveReads(exchange, async (path) => {
-      // A probe may wait for a leader long after its caller has disconnected.
+      // A health probe may wait for a leader long after its caller has disconnected.
       account.hold(cost);
       try {
         const response = await (/^\/metrics(\?|$)/.test(path) ? this.#metrics() : healthResponse(path, this.#service));
@@ -112,7 +112,7 @@ export class HealthEndpoints {
   }
 }
 
-/** Decodes only the escapes of ASCII characters, which are all that the probes need. */
+/** Decodes only the escapes of ASCII characters, which are all that the health probes need. */
 export function parametersOf(query: string): URLSearchParams {
   return new URLSearchParams(query.replaceAll(/%(?![0-7][\da-f])/gi, "%25"));
 }

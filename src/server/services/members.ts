@@ -153,7 +153,7 @@ export class MemberService {
     if (target === raftHost.id) return;
     if (raftHost.conf.voters.includes(target)) {
       // The transfer needs time too.
-      await raftHost.prepareHandover((deadline - clock.now()) / 2);
+      await raftHost.prepareLeadershipHandover((deadline - clock.now()) / 2);
       raftHost.requireRunning();
       if (raftHost.soft.role !== "leader") throw new StoreError("NOT_LEADER");
     }

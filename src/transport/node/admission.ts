@@ -33,7 +33,7 @@ const STORAGE_FDS = 40;
  * gracefully, so an idle client dials again when it needs to. Ticks do not count a pause of this process.
  */
 export const LOGIN_TICKS = 60;
-/** How long the requests in flight may take after that deadline. A login or a probe may wait for a leader. */
+/** How long the requests in flight may take after that deadline. A login or a health probe may wait for a leader. */
 export const LOGIN_GRACE_TICKS = 15;
 /** At capacity, unauthenticated sockets of this age are closed. A rejected client retries for longer than that. */
 const EVICTION_MS = 1_000;

@@ -21,7 +21,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
     replace: "staying",
   }),
   scenario("gives-up-handover", "a handover counts as failed although a member can take over", {
-    in: "hasHandoverFailed",
+    in: "hasVoteHandoverFailed",
     find: "!members.some(mayTakeOver)",
     replace: "true",
   }),
@@ -371,7 +371,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   gray(
     "no-late-seal",
     "the last voters do not seal while a hung learner stays",
-    { in: "isSealedOrDue", find: "hasHandoverFailed(policy, observation)", replace: "false" },
+    { in: "isSealedOrDue", find: "hasVoteHandoverFailed(policy, observation)", replace: "false" },
     "the voters seal",
   ),
   gray(

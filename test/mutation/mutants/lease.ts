@@ -188,14 +188,14 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   handover(
     "slow-leader",
     "a slow leader waits for its checkpoints",
-    { in: "RaftHost.prepareHandover", find: "detector.isSlow(this.id)", replace: "false" },
+    { in: "RaftHost.prepareLeadershipHandover", find: "detector.isSlow(this.id)", replace: "false" },
     SIMULATED,
     "does not delay a leader whose disk is slow",
   ),
   handover(
     "without-quorum",
     "a leader waits for checkpoints that no quorum can commit",
-    { in: "RaftHost.prepareHandover", find: "!this.#mayCommit()", replace: "false" },
+    { in: "RaftHost.prepareLeadershipHandover", find: "!this.#mayCommit()", replace: "false" },
     SIMULATED,
     "all members close together",
   ),

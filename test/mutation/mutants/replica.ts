@@ -77,7 +77,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   pilot(
     "ready-early",
     "a new replica is ready before it has its vote",
-    { in: "copyingReason", find: "hasSettled &&", replace: "" },
+    { in: "copyingReason", find: "hasFinishedJoining &&", replace: "" },
     "is not ready before it has the vote",
   ),
   modelled(

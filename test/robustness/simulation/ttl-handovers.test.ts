@@ -129,7 +129,7 @@ test("after a crash, a key gets what its last checkpoint has left", async () => 
 describe("the preparation of a handover", () => {
   async function timeOf(rig: Rig, limitMs?: number): Promise<number> {
     const begun = rig.world.clock.now();
-    await rig.world.settle(raftHostOf(rig).prepareHandover(limitMs));
+    await rig.world.settle(raftHostOf(rig).prepareLeadershipHandover(limitMs));
     return rig.world.clock.now() - begun;
   }
 

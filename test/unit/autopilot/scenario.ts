@@ -24,7 +24,7 @@ import {
   type Decision,
   decide,
   dependsOnTime,
-  hasHandoverFailed,
+  hasVoteHandoverFailed,
   isTooSlow,
   type Observation,
   type ObservedMember,
@@ -129,7 +129,7 @@ export function decisionText(input: readonly string[]): string {
     ...listOf("ready:", ready),
     ...listOf("may stop:", releasesClosing(decision) ? closing : []),
     ...listOf("too slow:", tooSlow),
-    ...(hasHandoverFailed(policy, observation) ? ["the handover has failed"] : []),
+    ...(hasVoteHandoverFailed(policy, observation) ? ["the handover has failed"] : []),
     ...(areAllClosing(observation) ? ["all replicas are closing"] : []),
     ...(decision.kind === "idle" && !dependsOnTime(policy, observation) ? ["the leader needs no tick"] : []),
   ].join("\n");

@@ -105,7 +105,7 @@ class Cluster {
     else if (chance < 0.65) this.#commit();
     else if (chance < 0.8) this.#apply(member);
     else if (chance < 0.82) member.expiry?.adopt(2);
-    else if (chance < 0.84) this.#prepareHandover(member);
+    else if (chance < 0.84) this.#prepareLeadershipHandover(member);
     else if (chance < 0.97) this.#acknowledge();
     else if (chance < 0.985) this.#elect();
     else if (anyone !== this.#leader && anyone.leadsIn !== undefined) anyone.stepDown();
@@ -158,7 +158,7 @@ class Cluster {
     if (due !== undefined) this.#propose(member, { kind: "checkpoint", ...due });
   }
 
-  #prepareHandover(member: Member): void {
+  #prepareLeadershipHandover(member: Member): void {
     const { expiry, lessor, leadsIn } = member;
     if (expiry === undefined) return;
     for (const batch of handoverBatches(lessor, optionsOf(leadsIn!).isDedicated, 2)) {

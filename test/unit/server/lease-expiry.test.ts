@@ -287,7 +287,7 @@ describe("a handover", () => {
   async function prepare(rig: Rig, isOver: () => boolean = () => false): Promise<number[]> {
     const sizes: number[] = [];
     let isDone = false;
-    void rig.expirer.beforeHandover(isOver).then(() => (isDone = true));
+    void rig.expirer.beforeLeadershipHandover(isOver).then(() => (isDone = true));
     while (!isDone) {
       for (const proposed of rig.proposed.splice(0)) {
         if (proposed.command.kind === "leaseCheckpoint") sizes.push(proposed.command.checkpoints.length);
@@ -347,7 +347,7 @@ describe("a handover", () => {
   test("makes a keep-alive remove a checkpoint that is still in flight", async () => {
     const { rig, id } = withKeys(1);
     await rig.run(20_000);
-    void rig.expirer.beforeHandover(() => false);
+    void rig.expirer.beforeLeadershipHandover(() => false);
     const alive = rig.service.serve({ kind: "leaseKeepAlive", id }, 100_000);
     await rig.run(0);
     for (const proposed of rig.proposed) rig.apply(proposed);
@@ -358,7 +358,7 @@ describe("a handover", () => {
   test("lets a keep-alive pass a rejected entry, but not one with an unknown outcome", async () => {
     const { rig } = withKeys(2);
     await rig.run(20_000);
-    const prepared = rig.expirer.beforeHandover(() => false);
+    const prepared = rig.expirer.beforeLeadershipHandover(() => false);
     rig.proposed[0]!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
     rig.proposed[1]!.settled.reject(new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
     await rig.world.settle(prepared);
@@ -380,7 +380,7 @@ describe("a handover", () => {
     const { rig } = withKeys(5_000);
     await rig.run(20_000);
     let isOver = false;
-    void rig.expirer.beforeHandover(() => isOver);
+    void rig.expirer.beforeLeadershipHandover(() => isOver);
     await rig.run(100);
     isOver = true;
     expect(await prepare(rig)).toEqual([1, 1_000, 1_000, 1_000]);

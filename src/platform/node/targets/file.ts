@@ -92,7 +92,7 @@ export function fileTarget(root: string, tables?: MountTables): BackupTarget {
     return work();
   };
   const threads = new Semaphore(THREADS);
-  /** Short calls run one at a time. Otherwise the overlapping calls of a probe would take both threads. */
+  /** Short calls run one at a time. Otherwise the overlapping calls of a target probe would take both threads. */
   const shortCalls = new Semaphore(1);
   const inTurn = <T>(signal: AbortSignal, step: () => Promise<T>): Promise<T> =>
     shortCalls.run(() => threads.run(step, signal));
