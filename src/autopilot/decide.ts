@@ -97,7 +97,7 @@ interface ObservedSpare extends ObservedReplica {
 }
 
 export interface Policy {
-  /** The target numbers. */
+  /** How many voters, and how many standbys, the cluster should have. */
   readonly voters: number;
   readonly standbys: number;
   /** The only names that may vote. Undefined if every name may. */
@@ -335,7 +335,7 @@ function takesQuorum({ listed }: Policy, { voters, staying, closing }: Groups): 
  * no quorum without them.
  */
 function isNeededLater(policy: Policy, { members, isAnyStaying }: Observation, groups: Groups): boolean {
-  // A member that has only just fallen silent may be the last one that stays.
+  // Wait also for a member that has only just fallen silent. It may be the last one that stays.
   const mayReturn = ({ shutdown, silentMs }: ObservedMember): boolean =>
     shutdown === "no" && silentMs < policy.swapAfterMs;
   return takesQuorum(policy, groups) && (isAnyStaying || members.some(mayReturn));

@@ -100,7 +100,10 @@ export interface ExecutorOptions {
 }
 
 export class Executor {
-  /** This member leads, and no timeout is running. Then `run` needs no tick, but a call when the next entry is applied. */
+  /**
+   * True while this member leads, and no timeout is running. `run` then needs no tick, but must be called when the next
+   * entry is applied.
+   */
   isIdle = false;
   readonly #options: ExecutorOptions;
   readonly #observer: Observer;
@@ -177,7 +180,8 @@ export class Executor {
     this.#lastCommit = commit;
     const keptOutByHistory = this.#keptOutByHistory(shortages, reports);
     const isCompacting = !isSealing && this.#compactForSpares(keptOutByHistory);
-    // A compaction keeps the tombstones at its own revision. Only a later write lets the next one remove them.
+    // Find the spares that must wait for a write. A compaction keeps the tombstones at its own revision, and only a
+    // later write lets the next compaction remove them.
     const { compactRevision, revision, compactionPending } = raftHost.machine;
     const awaitWrite = compactRevision === revision && !compactionPending ? keptOutByHistory : [];
     this.#warnOfCrowdedZone(members, reports, term);

@@ -31,7 +31,7 @@ export interface Sight {
 
 /** The input of the observer on the leader, which also knows each member's progress. */
 export interface LeaderSight extends Sight {
-  /** When it began to lead. */
+  /** When this member became the leader. */
   readonly since: number;
   readonly commit: number;
   readonly removed: ReadonlySet<MemberId>;
@@ -134,7 +134,8 @@ export class Observer {
     for (const id of this.#members.keys()) if (!members.some((member) => member.id === id)) this.#members.delete(id);
     for (const { id, name } of members) {
       const known = this.#members.get(id) ?? {
-        // A spare may shut down while the entry that adds it is in flight.
+        // Start with what the process has reported as a spare. It may have shut down while the entry that adds it was
+        // in flight.
         process: [...this.#processes.values()].find((each) => each.report.id === id),
         aliveAt: now,
         openingSince: undefined,
@@ -276,7 +277,8 @@ export class Observer {
     isConnected: boolean,
     { now, commit, since }: LeaderSight,
   ): CatchUpRound {
-    // A round of an earlier term says nothing.
+    // Begin a new round if there is none from this leadership. A round from an earlier term says nothing about the
+    // member's log now.
     if (known.round === undefined || known.round.progressAt < since) {
       known.round = {
         goal: commit,

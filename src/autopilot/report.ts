@@ -77,7 +77,7 @@ export interface ClusterView {
  * report.
  */
 export interface Plan {
-  /** Closing members that need not wait any longer. */
+  /** The closing members that may stop now. */
   readonly released: readonly MemberId[];
   /** The members that have called `close({ leave: true })`, as far as the leader knew when it made this plan. */
   readonly leaving: readonly MemberId[];
@@ -112,7 +112,7 @@ export interface Plan {
 }
 
 export interface Report {
-  /** Random for each start of the process. */
+  /** Identifies the replica's process. It is random for each start. */
   readonly instance: string;
   readonly name: string;
   readonly peerUrl: string;
@@ -257,7 +257,7 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
 });
 
 export function encodeReport(report: Report): Uint8Array {
-  // Copy, because the result is kept.
+  // Copy the bytes, because `pack` reuses its buffer, and the caller keeps the result.
   return pack(REPORT.write(report) as readonly unknown[]).slice();
 }
 

@@ -37,15 +37,18 @@ export interface Config {
   readonly hasBackup: boolean;
   readonly backupIntervalMs: number;
   /**
-   * What an operator should do, in words: to bootstrap, after a quorum loss, after one with an empty target, and for sealed data
-   * without its target.
+   * The commands that status texts tell an operator to run: `bootstrap` for a first start, `recover` after a quorum
+   * loss, `recoverHere` if the backup target is empty then, and `unseal` for sealed data without its target.
    */
   readonly advice: Readonly<Record<"bootstrap" | "recover" | "recoverHere" | "unseal", string>> & {
-    /** For a new cluster from this replica's data. Undefined if there is no such command. */
+    /**
+     * The command that saves a snapshot of this replica's data, for a new cluster. Undefined if there is no such
+     * command.
+     */
     readonly save: (clientUrl: string | undefined) => string | undefined;
     readonly restore: string;
   };
-  /** Only the advice depends on it. */
+  /** The process runs in a Kubernetes pod. This changes only the advice in status texts. */
   readonly isInPod?: boolean | undefined;
   readonly drawId: () => MemberId;
 }
@@ -55,7 +58,7 @@ export interface Config {
  * on, the replica takes no vote from a replica that stays.
  */
 export interface Exit {
-  /** After "close", the replica stops as soon as the cluster does not need it. */
+  /** The last call of the application. After "close", the replica stops as soon as the cluster does not need it. */
   readonly kind: "handover" | "close";
   readonly transferLeadership: boolean;
   readonly leave: boolean;
@@ -254,7 +257,8 @@ function ownViewOf(input: Input, peers: readonly Report[], isSuperseded: boolean
   if (member?.cluster === undefined || member.phase === "stopped") return undefined;
   const { leader, conf, plan, position, rolledBackTo } = member;
   const otherClusters = reports.flatMap(({ view, cluster, name }) => {
-    // Sealed data serves nobody. An earlier generation stops as soon as it has this replica's report.
+    // Do not report a cluster that cannot serve as a second cluster. Sealed data serves nobody, and an earlier
+    // generation stops as soon as it has this replica's report.
     const mayServe = view !== undefined && view.position?.isSealed !== true && !supersedes(member.cluster, cluster);
     return mayServe && cluster !== undefined && !isSameCluster(cluster, member.cluster)
       ? [{ name, clusterId: cluster.id }]

@@ -28,7 +28,10 @@ const NO_USABLE_BACKUP =
   "no backup is usable, because objects in the target are missing, corrupt, or still being uploaded";
 const NEEDS_DATA =
   "Only a replica that still has its data can recover the cluster. If all such replicas are lost for good, start empty with a new backup URL";
-/** A replica cannot tell such an upload from that of a live cluster, unless it reaches a member whose log has it. */
+/**
+ * The part of a status text that names the second possible cause of a new upload. A replica cannot tell a leader's last
+ * upload from that of a live cluster, unless it reaches a member whose log has it.
+ */
 const LAST_UPLOAD = "leader has just lost its quorum and uploaded its last writes";
 export const WAITING_FOR_FOUNDER = "waiting for a replica to start the cluster";
 

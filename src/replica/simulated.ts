@@ -18,7 +18,7 @@ export interface SimulatedNodeOptions {
   readonly join?: unknown;
   readonly backup?: unknown;
   readonly autopilot?: boolean | AutopilotOptions | undefined;
-  /** Also true if `backup` implies the autopilot. */
+  /** Whether the node runs the autopilot. Also true if only the option `backup` implies it. */
   readonly hasAutopilot: boolean;
 }
 

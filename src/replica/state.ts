@@ -17,8 +17,9 @@ import type { Founding } from "./generations/generations.ts";
 
 interface Identity {
   /**
-   * The id of its member. Without one, the id under which it would join. Only this process knows that id, and uses it for
-   * one member. So a member never starts without a vote that it has cast.
+   * The id of the replica's member. Without a member, it is the id under which the replica would join. Only this
+   * process knows that id, and uses it for only one member. So no member ever starts with an empty disk under an id
+   * that has already voted.
    */
   readonly id: MemberId;
   readonly cluster: ClusterIdentity | undefined;

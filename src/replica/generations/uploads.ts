@@ -21,7 +21,10 @@ export function nextUploads(last: Uploads | undefined, contents: Contents, now: 
   return { newest, arrivedAt: newest!.isSealed ? undefined : now };
 }
 
-/** Whether a log with this end has the newest upload. Only within one term do indexes show that (Raft thesis 3.5). */
+/**
+ * Whether a log that ends at this position has the entries of the newest upload. Indexes show that only within one term
+ * (Raft thesis 3.5).
+ */
 export function isInLog(uploads: Uploads | undefined, { generation, term, index }: Position): boolean {
   const newest = uploads?.newest;
   return generation === newest?.generation && term === newest.term && index >= newest.index;
@@ -32,13 +35,19 @@ export function hasUploadAfter(contents: Contents, known: Position | undefined):
   return newest !== undefined && (known === undefined || newestFirst(newest, known) < 0);
 }
 
-/** False if the newest generation is sealed. A target that was emptied may still have a leader, which has not noticed that yet. */
+/**
+ * Whether the cluster of this backup target may still have a leader. False only if its newest generation is sealed. A
+ * target that was emptied may have a leader that has not noticed that yet.
+ */
 export function mayHaveLeader(contents: Contents): boolean {
   const newest = newestUpload(contents);
   return !(newest?.generation === newestGeneration(contents) && newest.isSealed);
 }
 
-/** Whether the cluster counts as alive in the status of a replica. One or two uploads may be late. */
+/**
+ * Whether uploads arrive in the backup target, so that a replica's status treats the cluster as alive. One or two
+ * uploads may be late.
+ */
 export function areArriving(uploads: Uploads | undefined, intervalMs: number, now: number): boolean {
   return now - (uploads?.arrivedAt ?? -Infinity) < Math.max(10_000, 3 * intervalMs);
 }

@@ -185,7 +185,7 @@ export class Founder {
     return { ...contents, ...contentsOf(contents.marker, uploadsOf(contents), this.corrupt) };
   }
 
-  /** Finds the state at the moment in the target. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
+  /** Finds the backed-up state at the moment `to` in the backup target. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
   lookUp(to: Moment): Promise<MomentLookup> {
     return this.#catalog!.lookUp(to);
   }

@@ -288,7 +288,10 @@ async function waitOutObjections(replica: RecoveringReplica, contents: Contents 
   }
 }
 
-/** Refuses if the target shows a live cluster, which this replica does not reach. An idle one uploads nothing, so this asks. */
+/**
+ * Refuses the recovery if the backup target shows a live cluster that this replica does not reach. An idle cluster
+ * uploads nothing, so this also puts a request into the target, to which a live leader responds.
+ */
 async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
   if (!mayHaveLeader(contents)) return;
   if (!hasAskedLeader) await requireNoLeader(replica, contents);
@@ -301,7 +304,10 @@ async function requireNoLeader(replica: RecoveringReplica, contents: Contents): 
   }
 }
 
-/** A recent upload may be the last one of a leader that has lost its quorum. A live leader answers, or uploads again. */
+/**
+ * After a recent upload, waits until the next one is overdue, and refuses the recovery if one arrives, or if a leader
+ * responds. The recent upload alone proves nothing: it may be the last one of a leader that has lost its quorum.
+ */
 async function requireNoFurtherUpload(replica: RecoveringReplica, contents: Contents): Promise<void> {
   const { clock, log } = replica;
   const startedAt = clock.now();

@@ -16,7 +16,10 @@ export const HAS_QUORUM = "the cluster has a quorum";
 export const NEW_LEADER = "the leader has changed: try again";
 export const TURNS_AUTH_OFF =
   "authentication was off at that moment, so everybody would get all permissions. Run `quorate auth disable` first, or restore only some keys (docs/operations/backup-and-restore.md#only-some-keys)";
-/** Less than the ten seconds for which `recover` asks for a leader. So that question covers a short interval. */
+/**
+ * The least time after an upload until `recover` treats the next one as overdue. It is less than the ten seconds for
+ * which `recover` waits for a leader's response, so a short backup interval adds no wait.
+ */
 const OVERDUE_MS_MIN = 8_000;
 
 export function refusal(why: string): StoreError {

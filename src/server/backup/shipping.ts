@@ -200,7 +200,7 @@ export class Shipping {
     this.#verification.adopt(chain);
     this.#shipped = last;
     this.#attested = last.log && nameOf(chain[0]!);
-    // A new leader continues the schedule of the old one.
+    // The next upload is due one interval after the last leader's last upload.
     this.#shipAt = clock.now() + intervalMs - Math.max(0, clock.wallNow() - last.time);
     onChange();
   }
