@@ -384,15 +384,20 @@ describe("az:", () => {
   });
 
   test("two uploads of one blob do not mix their blocks", async () => {
-    const commits: (() => () => void)[] = [];
-    const { put, read } = await scriptedStore("az", ({ kind, apply }) => {
-      if (kind !== "complete") apply()();
-      else if (commits.push(apply) === 2) for (const commit of commits) commit()();
+    const commits: Exchange[] = [];
+    const { put, read } = await scriptedStore("az", (exchange) => {
+      if (exchange.kind === "complete") commits.push(exchange);
+      else exchange.apply()();
     });
-    const other = randomBytes(2 * TWO_PARTS.length);
-    await Promise.all([put(TWO_PARTS), put(other)]);
-    const stored = await read();
-    expect(stored.equals(TWO_PARTS) || stored.equals(other)).toBe(true);
+    const first = put(TWO_PARTS);
+    await expect.poll(() => commits.length).toBe(1);
+    const second = expect(put(randomBytes(TWO_PARTS.length))).rejects.toThrow("InvalidBlockList");
+    await expect.poll(() => commits.length).toBe(2);
+    commits[0]!.apply()();
+    // A commit discards the blocks of other uploads.
+    commits[1]!.fail(400, "InvalidBlockList");
+    await Promise.all([first, second]);
+    expect((await read()).equals(TWO_PARTS)).toBe(true);
   });
 
   test.each([
