@@ -72,6 +72,6 @@ function locationOf(url: URL, form: string, bucketName: RegExp, parameter?: stri
 function strictLocationOf(url: URL, form: string, bucketName: RegExp, parameter?: string): Location {
   const { endpoint, ...location } = locationOf(url, form, bucketName, parameter);
   const names = [...url.searchParams.keys()];
-  if (url.hash !== "" || new Set(names).size < names.length || /[?#]/.test(endpoint ?? "")) throw malformed(form);
+  if (url.hash !== "" || new Set(names).size < names.length || /[?#\s]/.test(endpoint ?? "")) throw malformed(form);
   return { ...location, endpoint: endpoint?.replace(/\/+$/, "") };
 }

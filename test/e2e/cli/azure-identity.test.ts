@@ -1,5 +1,6 @@
 /** `az:` with the identity of a pod on AKS. The SDK sends tokens only over TLS, so a process of its own must trust the test's CA. */
 import { readFileSync, writeFileSync } from "node:fs";
+import type { ServerResponse } from "node:http";
 import { createServer } from "node:https";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
@@ -12,7 +13,11 @@ import { listen } from "../../support/listen.ts";
 /** With this tenant, the library does not ask Microsoft whether it knows the authority. */
 const TENANT = "adfs";
 
-test("a pod's token is exchanged, read again after a rejection, and in no error", async () => {
+/** `grant` makes the access token for a pod's token. `store` responds to each request for a listing. */
+async function azure(
+  grant: (assertion: string | null) => { access_token: string; expires_in: number },
+  store: (authorization: string, response: ServerResponse) => void,
+) {
   const home = temporaryDir();
   const tokenFile = join(home, "token");
   const [ca, metadata] = await Promise.all([CertificateFolder.make(), MetadataServer.start()]);
@@ -21,8 +26,6 @@ test("a pod's token is exchanged, read again after a rejection, and in no error"
     metadata.close();
   });
   const { certFile, keyFile, trustedCaFile } = await issue(ca, "CN=azure");
-  let valid = "access-second";
-  const seen: string[] = [];
   const tls = { cert: readFileSync(certFile), key: readFileSync(keyFile) };
   const server = createServer(tls, async (request, response) => {
     const authority = `https://${request.headers.host}/${TENANT}`;
@@ -33,15 +36,9 @@ test("a pod's token is exchanged, read again after a rejection, and in no error"
     }
     if (request.method === "POST") {
       const assertion = new URLSearchParams(await text(request)).get("client_assertion");
-      return json({ access_token: `access-${assertion}`, token_type: "Bearer", expires_in: 3_600 });
+      return json({ ...grant(assertion), token_type: "Bearer" });
     }
-    const { authorization } = request.headers;
-    seen.push(authorization!);
-    response.setHeader("content-type", "application/xml");
-    if (authorization === `Bearer ${valid}`) return response.end("<EnumerationResults><Blobs /></EnumerationResults>");
-    writeFileSync(tokenFile, "second");
-    response.statusCode = 401;
-    return response.end(`<Error><Code>InvalidAuthenticationInfo</Code><Message>${authorization}</Message></Error>`);
+    return store(request.headers.authorization!, response.setHeader("content-type", "application/xml"));
   });
   const origin = `https://127.0.0.1:${await listen(server)}`;
   const env = {
@@ -53,10 +50,39 @@ test("a pod's token is exchanged, read again after a rejection, and in no error"
     AZURE_FEDERATED_TOKEN_FILE: tokenFile,
   };
   const list = () => quorate(["snapshot", "list", `az://bucket?account=account&endpoint=${origin}/account`], { env });
-
   writeFileSync(tokenFile, "first");
+  return { list, tokenFile };
+}
+
+const page = (marker = ""): string =>
+  `<EnumerationResults><Blobs /><NextMarker>${marker}</NextMarker></EnumerationResults>`;
+
+test("a pod's token is exchanged, read again after a rejection, and in no error", async () => {
+  let valid = "access-second";
+  const seen: string[] = [];
+  const { list, tokenFile } = await azure(
+    (assertion) => ({ access_token: `access-${assertion}`, expires_in: 3_600 }),
+    (authorization, response) => {
+      seen.push(authorization);
+      if (authorization === `Bearer ${valid}`) return response.end(page());
+      writeFileSync(tokenFile, "second");
+      response.statusCode = 401;
+      return response.end(`<Error><Code>InvalidAuthenticationInfo</Code><Message>${authorization}</Message></Error>`);
+    },
+  );
   expect(await list()).toMatchObject({ code: 0 });
   expect(seen).toEqual(["Bearer access-first", "Bearer access-second"]);
   valid = "none";
   expect((await list()).stderr).toContain("InvalidAuthenticationInfo: Bearer ***");
+});
+
+test("a token that expires soon is renewed by the next request, and not in the background", async () => {
+  let tokens = 0;
+  const seen: string[] = [];
+  const { list } = await azure(
+    () => ({ access_token: `access-${++tokens}`, expires_in: tokens === 1 ? 50 : 3_600 }),
+    (authorization, response) => response.end(page(seen.push(authorization) < 3 ? `after-${seen.length}` : "")),
+  );
+  expect(await list()).toMatchObject({ code: 0 });
+  expect(seen).toEqual(["Bearer access-1", "Bearer access-2", "Bearer access-2"]);
 });

@@ -171,6 +171,13 @@ export const PLATFORM_MUTANTS: readonly Mutant[] = [
     "a create loses at once",
   ),
   target(
+    "gcs-quotes-key",
+    "an error quotes a key that a user has put into the variable for its path",
+    { in: "googleClient", find: "/The file at .*/s", replace: "/^$/" },
+    "object-stores",
+    "which may be the key itself",
+  ),
+  target(
     "gcs-short-part",
     "a part counts as stored, although the session has kept only some of it",
     { in: "gcsStore", find: "kept >= end", replace: "true" },

@@ -370,6 +370,22 @@ describe("gs:", () => {
     expect(message).toMatch(/GOOGLE_APPLICATION_CREDENTIALS.* not valid JSON/);
     expect(message).not.toContain("hunter2");
   });
+
+  test("the error about a missing key file does not quote its name, which may be the key itself", async () => {
+    const { put } = await scriptedStore("gs", ({ apply }) => apply()());
+    vi.stubEnv("GOOGLE_APPLICATION_CREDENTIALS", JSON.stringify({ private_key: "hunter2/hunter2" }, null, 2));
+    const { message } = await failureOf(put(SMALL));
+    expect(message).not.toContain("hunter2");
+    expect(message).toMatch(/GOOGLE_APPLICATION_CREDENTIALS.* the path of a file/);
+  });
+
+  test("a create that a policy of the organization refuses is not lost, and its error names that policy", async () => {
+    const message = "Request violates constraint 'constraints/gcp.restrictNonCmekServices'";
+    const { target } = await scriptedStore("gs", ({ kind, apply, fail }) =>
+      kind === "create" ? fail(412, "orgPolicyConstraintFailed", message) : apply()(),
+    );
+    await expect(target.create("a/1", SMALL, signal)).rejects.toThrow(message);
+  });
 });
 
 describe("az:", () => {

@@ -248,6 +248,7 @@ test.each([
   "az://container?account=host.example/hunter2",
   "az://account.blob.core.windows.net/container?account=account",
   "az://container?account=account&sig=hunter2",
+  "az://container?endpoint=https://host &account=account",
   "az://container?account=account&endpoint=https://host?sig=hunter2",
 ])("the URL %j is rejected, and not quoted", async (url) => {
   const error = await openBackupUrl(url).catch((cause) => cause);

@@ -10,6 +10,8 @@ import { failureKindOf, type Location, loadPackage, type ObjectStore, objectStor
 
 /** The SDK parses a page without a pause. Azure's default is 5,000. */
 const PAGE_BLOBS = 1_000;
+/** A token is renewed this long before it expires. */
+const RENEWAL_MS = 120_000;
 
 export interface AzureLocation extends Location {
   readonly account: string;
@@ -27,7 +29,7 @@ export function azureTarget({ bucket, prefix, endpoint, account }: AzureLocation
   const container = (): Sdk.ContainerClient => {
     if (key) return new ContainerClient(url, new StorageSharedKeyCredential(account, key), options);
     if (sas) return new ContainerClient(`${url}?${sas.trim().replace(/^\?/, "")}`, undefined, options);
-    return new ContainerClient(url, defaultCredential(), options);
+    return new ContainerClient(url, renewedOnDemand(defaultCredential(), clock), options);
   };
   return objectStoreTarget(() => azureStore(container()), prefix, clock);
 }
@@ -39,6 +41,23 @@ function defaultCredential(): Identity.TokenCredential {
   } catch (error) {
     throw badConfig(`the settings of Azure's credentials are wrong: ${messageOf(error)}`);
   }
+}
+
+/**
+ * The SDK renews a token in the background. That can keep a process alive, or end it with an unhandled rejection. So this
+ * credential caches the token, and tells the SDK that it has expired: each request then awaits its token.
+ */
+function renewedOnDemand(credential: Identity.TokenCredential, clock: Clock): Identity.TokenCredential {
+  let cached: Identity.AccessToken | null = null;
+  return {
+    async getToken(scopes, options) {
+      const isChallenged = options?.tenantId !== undefined || options?.claims !== undefined;
+      if (cached === null || isChallenged || cached.expiresOnTimestamp - clock.wallNow() < RENEWAL_MS) {
+        cached = await credential.getToken(scopes, options);
+      }
+      return cached && { token: cached.token, expiresOnTimestamp: 0 };
+    },
+  };
 }
 
 /** Azure's own code, such as "BlobNotFound". */

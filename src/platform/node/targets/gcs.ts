@@ -53,8 +53,9 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
         return true;
       } catch (error) {
         const { status } = error as GoogleError;
-        // Replicas race for one name, and their retries would keep it at its rate limit. Reads have none.
-        if (status === 412 || (status === 429 && (await exists(name, signal)))) return false;
+        // Google uses 412 for a violated policy too. After 429, the retries of replicas that race for one name would keep it
+        // at its rate limit. Reads have none.
+        if ((status === 412 || status === 429) && (await exists(name, signal))) return false;
         throw error;
       }
     },

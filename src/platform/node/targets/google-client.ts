@@ -37,8 +37,11 @@ export function googleClient(endpoint: string): GoogleClient {
   const noCredentials = (error: unknown): never => {
     // The metadata server of a new pod may be late, and the library would remember that there is none.
     gcpMetadata.resetIsAvailableCache();
-    // The parser quotes the text around its error, which may be a key.
-    const message = messageOf(error).replace(/Unexpected token.*is not valid JSON/s, "it is not valid JSON");
+    const message = messageOf(error)
+      // The parser quotes the text around its error, which may be a key.
+      .replace(/Unexpected token.*is not valid JSON/s, "it is not valid JSON")
+      // Users put the key itself into the variable for its path.
+      .replace(/The file at .*/s, "it must be the path of a file that this process can read");
     throw Object.assign(new Error(message), { code: "NoCredentials", status: 401 });
   };
 
