@@ -308,6 +308,16 @@ describe("gs:", () => {
     expect(backoffs).toHaveLength(1);
   });
 
+  test("an aborted download fails, and does not look like an empty object", async () => {
+    const { target, put } = await scriptedStore("gs", ({ apply }) => apply()());
+    const call = new AbortController();
+    await put(SMALL);
+    const chunks = await target.get("a/1", call.signal);
+    call.abort(new Error("given up"));
+    await new Promise(setImmediate);
+    await expect(buffer(chunks!)).rejects.toThrow("given up");
+  });
+
   test("an error has neither the token nor the session of an upload", async () => {
     const { put } = await scriptedStore("gs", ({ kind, request, apply, fail }) =>
       kind === "part" ? fail(410, "gone", `${request.url} with ${request.headers.authorization}`) : apply()(),

@@ -3,6 +3,7 @@ import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
 import { text } from "node:stream/consumers";
 import type * as Library from "google-auth-library";
+import { onceAborted } from "../../../base/abort.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { loadPackage } from "./object-store.ts";
 
@@ -47,13 +48,18 @@ export function googleClient(endpoint: string): GoogleClient {
 
   return async ({ method, path, query, headers, body }, signal, expected = [200]) => {
     const identity = Object.fromEntries(new Headers(await auth.getRequestHeaders().catch(noCredentials)));
-    const options = { method, signal, headers: { ...identity, ...headers } };
+    signal.throwIfAborted();
+    const options = { method, headers: { ...identity, ...headers } };
     const url = new URL(`${endpoint}${path}?${new URLSearchParams(query)}`);
     const request = url.protocol === "https:" ? httpsRequest : httpRequest;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       // Google requires a length, also of an empty body.
       if (method !== "GET") options.headers["content-length"] = `${body?.length ?? 0}`;
-      request(url, options, resolve).on("error", reject).end(body);
+      const sent = request(url, options, resolve).on("error", reject);
+      let open: { destroy(error: Error): void } = sent.once("response", (received) => (open = received));
+      // Not the option `signal`: it can end a body early without an error, and in Node.js 20 cause an uncaught exception.
+      const unsubscribe = onceAborted(signal, () => open.destroy(signal.reason));
+      sent.once("close", unsubscribe).end(body);
     });
     const status = response.statusCode!;
     if (expected.includes(status)) return response;
