@@ -49,7 +49,8 @@ async function azure(
     AZURE_CLIENT_ID: "client",
     AZURE_FEDERATED_TOKEN_FILE: tokenFile,
   };
-  const list = () => quorate(["snapshot", "list", `az://bucket?account=account&endpoint=${origin}/account`], { env });
+  const url = `az://bucket?account=account&endpoint=${origin}/account`;
+  const list = (changed = {}) => quorate(["snapshot", "list", url], { env: { ...env, ...changed } });
   writeFileSync(tokenFile, "first");
   return { list, tokenFile };
 }
@@ -85,4 +86,21 @@ test("a token that expires soon is renewed by the next request, and not in the b
   );
   expect(await list()).toMatchObject({ code: 0 });
   expect(seen).toEqual(["Bearer access-1", "Bearer access-2", "Bearer access-2"]);
+});
+
+test.each([
+  ["AZURE_FEDERATED_TOKEN_FILE", "WorkloadIdentityCredential"],
+  ["AZURE_CLIENT_CERTIFICATE_PATH", "EnvironmentCredential"],
+])("an error does not quote %s, which may hold the secret itself", async (name, source) => {
+  const { list } = await azure(
+    () => ({ access_token: "access", expires_in: 3_600 }),
+    (_, response) => response.end(page()),
+  );
+  const { stderr } = await list({
+    [name]: "hunter2\nhunter2\n",
+    AZURE_TOKEN_CREDENTIALS: source,
+    AZURE_CLIENT_SECRET: "",
+  });
+  expect(stderr).not.toContain("hunter2");
+  expect(stderr).toContain(`<the path in ${name}>`);
 });

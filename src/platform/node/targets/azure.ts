@@ -53,11 +53,24 @@ function renewedOnDemand(credential: Identity.TokenCredential, clock: Clock): Id
     async getToken(scopes, options) {
       const isChallenged = options?.tenantId !== undefined || options?.claims !== undefined;
       if (cached === null || isChallenged || cached.expiresOnTimestamp - clock.wallNow() < RENEWAL_MS) {
-        cached = await credential.getToken(scopes, options);
+        cached = await credential.getToken(scopes, options).catch(withoutPaths);
       }
       return cached && { token: cached.token, expiresOnTimestamp: 0 };
     },
   };
+}
+
+/** Users put a key or a token itself into the variable for its path. So the error names the variable, and not its value. */
+function withoutPaths(error: Error): never {
+  for (const name of ["AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_FEDERATED_TOKEN_FILE"]) {
+    const value = process.env[name];
+    if (!value) continue;
+    // Some errors of the library quote their cause as JSON.
+    for (const quoted of [value, JSON.stringify(value).slice(1, -1)]) {
+      error.message = error.message.replaceAll(quoted, `<the path in ${name}>`);
+    }
+  }
+  throw error;
 }
 
 /** Azure's own code, such as "BlobNotFound". */
