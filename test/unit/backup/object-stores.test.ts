@@ -318,6 +318,11 @@ describe("gs:", () => {
     await expect(buffer(chunks!)).rejects.toThrow("given up");
   });
 
+  test("only the start of a long error is read", async () => {
+    const { put } = await scriptedStore("gs", ({ response }) => response.writeHead(400).write("long ".repeat(20_000)));
+    await expect(put(SMALL)).rejects.toThrow("HTTP 400: long long");
+  });
+
   test("an error has neither the token nor the session of an upload", async () => {
     const { put } = await scriptedStore("gs", ({ kind, request, apply, fail }) =>
       kind === "part" ? fail(410, "gone", `${request.url} with ${request.headers.authorization}`) : apply()(),

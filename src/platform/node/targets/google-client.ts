@@ -1,13 +1,14 @@
 /** Sends requests to Google's JSON API, with the default credentials. Google's SDK for storage cannot abort a request. */
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { request as httpsRequest } from "node:https";
-import { text } from "node:stream/consumers";
 import type * as Library from "google-auth-library";
 import { onceAborted } from "../../../base/abort.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { loadPackage } from "./object-store.ts";
 
 const SCOPE = "https://www.googleapis.com/auth/devstorage.read_write";
+/** The body of an error may come from a proxy, and have any size. */
+const ERROR_BYTES_MAX = 64 << 10;
 
 export type Fields = Readonly<Record<string, string>>;
 
@@ -64,8 +65,18 @@ export function googleClient(endpoint: string): GoogleClient {
     const status = response.statusCode!;
     if (expected.includes(status)) return response;
     const secrets = [identity.authorization?.replace("Bearer ", ""), query?.upload_id];
-    throw Object.assign(new Error(messageIn(await text(response))), { code: `HTTP ${status}`, status, secrets });
+    throw Object.assign(new Error(messageIn(await startOf(response))), { code: `HTTP ${status}`, status, secrets });
   };
+}
+
+/** Closes the connection if the body is longer than `ERROR_BYTES_MAX`. */
+async function startOf(response: IncomingMessage): Promise<string> {
+  let start = "";
+  for await (const chunk of response.setEncoding("utf8")) {
+    start += chunk;
+    if (Buffer.byteLength(start) > ERROR_BYTES_MAX) break;
+  }
+  return start;
 }
 
 /** The error of a download is plain text. Other errors are JSON. */
