@@ -180,6 +180,16 @@ describe.each(["s3", "gs", "az"] as const)("%s:", (scheme) => {
     await expect(buffer(chunks!)).rejects.toThrow("the download has broken");
   });
 
+  test("an aborted download fails, and does not look like an empty object", async () => {
+    const { target, put } = await setUp(({ apply }) => apply()());
+    const call = new AbortController();
+    await put(SMALL);
+    const chunks = await target.get("a/1", call.signal);
+    call.abort(new Error("given up"));
+    await new Promise(setImmediate);
+    await expect(buffer(chunks!)).rejects.toThrow("given up");
+  });
+
   test("each page of a listing is progress, also an empty one, but not the same one again", async () => {
     const tokens = ["1", "2", undefined, "1", "1"];
     const asked: unknown[] = [];
@@ -306,16 +316,6 @@ describe("gs:", () => {
     refusals = Infinity;
     expect(await target.create("a/1", SMALL, signal)).toBe(false);
     expect(backoffs).toHaveLength(1);
-  });
-
-  test("an aborted download fails, and does not look like an empty object", async () => {
-    const { target, put } = await scriptedStore("gs", ({ apply }) => apply()());
-    const call = new AbortController();
-    await put(SMALL);
-    const chunks = await target.get("a/1", call.signal);
-    call.abort(new Error("given up"));
-    await new Promise(setImmediate);
-    await expect(buffer(chunks!)).rejects.toThrow("given up");
   });
 
   test("only the start of a long error is read", async () => {

@@ -345,6 +345,8 @@ async function* download(
         yield chunk;
         timer = watch();
       }
+      // After an abort, a library may end the body early without an error.
+      signal.throwIfAborted();
       return;
     } catch (error) {
       signal.throwIfAborted();
