@@ -275,6 +275,15 @@ describe.each(["gs", "az"] as const)("%s:", (scheme) => {
     await expect(target.list("a/", signal)).rejects.toThrow();
   });
 
+  test("the error for a missing bucket names it, and says what to do", async () => {
+    const { target, put, read } = await scriptedStore(scheme, ({ fail }) =>
+      fail(404, scheme === "az" ? "ContainerNotFound" : "Not Found"),
+    );
+    const advice = `the ${scheme === "az" ? "container" : "bucket"} "bucket" was not found: create it, or correct the URL`;
+    for (const call of [read, () => put(SMALL), () => target.list("a/", signal)])
+      await expect(call()).rejects.toThrow(advice);
+  });
+
   test("the error for a refused overwrite names the retention policy", async () => {
     const { put } = await scriptedStore(scheme, ({ fail }) => {
       if (scheme === "az") fail(409, "BlobImmutableDueToPolicy");
@@ -316,6 +325,13 @@ describe("gs:", () => {
     refusals = Infinity;
     expect(await target.create("a/1", SMALL, signal)).toBe(false);
     expect(backoffs).toHaveLength(1);
+  });
+
+  test("an expired session is no missing bucket", async () => {
+    const { put } = await scriptedStore("gs", ({ kind, apply, fail }) =>
+      kind === "part" ? fail(404, "Not Found") : apply()(),
+    );
+    await expect(put(TWO_PARTS)).rejects.toThrow(/^HTTP 404/);
   });
 
   test("only the start of a long error is read", async () => {

@@ -31,7 +31,7 @@ export function azureTarget({ bucket, prefix, endpoint, account }: AzureLocation
     if (sas) return new ContainerClient(`${url}?${sas.trim().replace(/^\?/, "")}`, undefined, options);
     return new ContainerClient(url, renewedOnDemand(defaultCredential(), clock), options);
   };
-  return objectStoreTarget(() => azureStore(container()), prefix, clock);
+  return objectStoreTarget(() => azureStore(container(), bucket), prefix, clock);
 }
 
 function defaultCredential(): Identity.TokenCredential {
@@ -84,7 +84,7 @@ function ignoreMissingBlob(error: unknown): undefined {
   if (codeOf(error) !== "BlobNotFound") throw error;
 }
 
-function azureStore(container: Sdk.ContainerClient): ObjectStore {
+function azureStore(container: Sdk.ContainerClient, containerName: string): ObjectStore {
   const blob = (key: string): Sdk.BlockBlobClient => container.getBlockBlobClient(key);
   return {
     put: (key, body, abortSignal) => blob(key).upload(body, body.length, { abortSignal }),
@@ -140,6 +140,9 @@ function azureStore(container: Sdk.ContainerClient): ObjectStore {
       if (/Authentication|CredentialUnavailable/.test(error.name)) return "credentials";
       return failureKindOf(error, error.statusCode);
     },
+
+    missingBucketIn: (error) =>
+      codeOf(error) === "ContainerNotFound" ? `the container "${containerName}"` : undefined,
 
     async secretsIn({ request }: Sdk.RestError) {
       const signature = new URL(container.url).searchParams.get("sig") ?? "";

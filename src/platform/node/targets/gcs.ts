@@ -110,6 +110,10 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
         ? "retention"
         : failureKindOf(error, error.status),
 
+    // A missing object is no error, but an expired session has status 404 too.
+    missingBucketIn: ({ status, hasSession }: GoogleError) =>
+      status === 404 && !hasSession ? `the bucket "${bucket}"` : undefined,
+
     secretsIn: async ({ secrets = [] }: GoogleError) => secrets,
   };
 }

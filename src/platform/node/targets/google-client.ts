@@ -20,9 +20,11 @@ export interface Call {
   readonly body?: Uint8Array;
 }
 
-/** An error of the connection has neither field. */
+/** An error of the connection has none of these fields. */
 export interface GoogleError extends Error {
   readonly status?: number;
+  /** Whether the request belongs to a resumable upload. */
+  readonly hasSession?: boolean;
   /** Those of the request. */
   readonly secrets?: readonly (string | undefined)[];
 }
@@ -65,7 +67,8 @@ export function googleClient(endpoint: string): GoogleClient {
     const status = response.statusCode!;
     if (expected.includes(status)) return response;
     const secrets = [identity.authorization?.replace("Bearer ", ""), query?.upload_id];
-    throw Object.assign(new Error(messageIn(await startOf(response))), { code: `HTTP ${status}`, status, secrets });
+    const fields = { code: `HTTP ${status}`, status, secrets, hasSession: query?.upload_id !== undefined };
+    throw Object.assign(new Error(messageIn(await startOf(response))), fields);
   };
 }
 

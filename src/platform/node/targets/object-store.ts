@@ -112,6 +112,8 @@ export interface ObjectStore {
   completeUpload(upload: Upload, parts: readonly string[], size: number, signal: AbortSignal): Promise<unknown>;
   abortUpload(upload: Upload, signal: AbortSignal): Promise<unknown>;
   classify(error: Error): FailureKind;
+  /** If the error means that the bucket is missing, its name for users, such as `the container "backups"`. */
+  missingBucketIn?(error: Error): string | undefined;
   /** The secrets that the message of this error may have, because a server may quote the request. */
   secretsIn(error: Error): Promise<readonly (string | undefined)[]>;
 }
@@ -280,6 +282,8 @@ async function withoutCredentials(store: ObjectStore, error: NodeJS.ErrnoExcepti
   if (kind === "retention") {
     message = `a retention policy or a hold forbids to overwrite or delete objects, and backups need both (${message})`;
   }
+  const bucket = store.missingBucketIn?.(error);
+  if (bucket !== undefined) message = `${bucket} was not found: create it, or correct the URL (${message})`;
   throw new RequestFailure(kind, message);
 }
 
