@@ -53,7 +53,10 @@ export function registerSnapshot(program: QuorateCommand): void {
         import("../../embed/snapshot.ts"),
         import("../output/responses.ts"),
       ]);
-      process.stdout.write(formatBackups(await listBackups(url), globals));
+      const backups = await listBackups(url);
+      process.stdout.write(formatBackups(backups, globals));
+      if (backups.length === 0)
+        process.stderr.write("There are no backups at this URL. Is it the replicas' backup URL?\n");
     });
 
   snapshot

@@ -71,7 +71,8 @@ test("a pod's token is exchanged, read again after a rejection, and in no error"
       return response.end(`<Error><Code>InvalidAuthenticationInfo</Code><Message>${authorization}</Message></Error>`);
     },
   );
-  expect(await list()).toMatchObject({ code: 0 });
+  const stderr = expect.stringContaining("There are no backups at this URL. Is it the replicas' backup URL?");
+  expect(await list()).toMatchObject({ code: 0, stdout: "", stderr });
   expect(seen).toEqual(["Bearer access-first", "Bearer access-second"]);
   valid = "none";
   expect((await list()).stderr).toContain("InvalidAuthenticationInfo: Bearer ***");

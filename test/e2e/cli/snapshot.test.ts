@@ -58,7 +58,9 @@ test("automatic backups are listed, inspected and restored by their URL", async 
   await expect.poll(() => listBackups(url), { timeout: 60_000 }).toHaveLength(2);
   const { revision } = (await first.client().put("key", "kept")).header;
   await first.close();
-  expect((await quorate(["snapshot", "list", url, "-w", "table"])).stdout).toContain(`${url}/`);
+  const table = await quorate(["snapshot", "list", url, "-w", "table"]);
+  expect(table.stdout).toContain(`${url}/`);
+  expect(table.stderr).not.toContain("no backups");
   const [newest] = JSON.parse((await quorate(["snapshot", "list", url, "-w", "json"])).stdout);
   expect(newest).toMatchObject({ revision, sealed: true });
   const status = await quorate(["snapshot", "status", newest.url, "-w", "json"]);
