@@ -460,6 +460,13 @@ describe("az:", () => {
 
   test("a wrong choice of credentials gets BAD_CONFIG", async () => {
     const env = { AZURE_STORAGE_KEY: "", AZURE_TOKEN_CREDENTIALS: "none" };
-    await expect(scriptedStore("az", () => {}, env)).rejects.toMatchObject({ code: "BAD_CONFIG" });
+    const message = expect.stringContaining("the settings of Azure's credentials are wrong");
+    await expect(scriptedStore("az", () => {}, env)).rejects.toMatchObject({ code: "BAD_CONFIG", message });
+  });
+
+  test("an http: endpoint without a key or a SAS token gets BAD_CONFIG, which names both variables", async () => {
+    const message = expect.stringContaining("needs AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN");
+    const error = await failureOf(scriptedStore("az", () => {}, { AZURE_STORAGE_KEY: "" }));
+    expect(error).toMatchObject({ code: "BAD_CONFIG", message });
   });
 });

@@ -29,7 +29,13 @@ export function azureTarget({ bucket, prefix, endpoint, account }: AzureLocation
   const container = (): Sdk.ContainerClient => {
     if (key) return new ContainerClient(url, new StorageSharedKeyCredential(account, key), options);
     if (sas) return new ContainerClient(`${url}?${sas.trim().replace(/^\?/, "")}`, undefined, options);
-    return new ContainerClient(url, renewedOnDemand(defaultCredential(), clock), options);
+    const credential = renewedOnDemand(defaultCredential(), clock);
+    if (/^http:/i.test(url)) {
+      throw badConfig(
+        "an http: endpoint needs AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, because Azure's other credentials need https:",
+      );
+    }
+    return new ContainerClient(url, credential, options);
   };
   return objectStoreTarget(() => azureStore(container(), bucket), prefix, clock);
 }
