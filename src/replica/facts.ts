@@ -58,7 +58,7 @@ export interface Config {
  * on, the replica takes no vote from a replica that stays.
  */
 export interface Exit {
-  /** The last call of the application. After "close", the replica stops as soon as the cluster does not need it. */
+  /** Which of the two calls the application has made. "close" is final: the replica stops once the cluster does not need it. */
   readonly kind: "handover" | "close";
   readonly transferLeadership: boolean;
   readonly leave: boolean;
