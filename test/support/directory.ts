@@ -8,8 +8,22 @@ const SPACE_MIN = 2 ** 31;
 /** Makes an empty directory. It is removed when the test ends. With `afterAll`: after the last test of the file. */
 export function temporaryDir(atEnd: (remove: () => void) => void = onTestFinished, parent: string = tmpdir()): string {
   const dir = mkdtempSync(join(parent, "quorate-test-"));
-  atEnd(() => rmSync(dir, { recursive: true, force: true, maxRetries: 5 }));
+  atEnd(() => removeDir(dir));
   return dir;
+}
+
+/**
+ * A node that closes does not wait for its last call of a backup target, which may hang. So a rename may still complete
+ * during the removal. The retries of `rmSync` miss the new name, because they do not list the directory again.
+ */
+function removeDir(dir: string): void {
+  const options = { recursive: true, force: true, maxRetries: 5 };
+  try {
+    rmSync(dir, options);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== "ENOTEMPTY") throw error;
+    rmSync(dir, options);
+  }
 }
 
 /**
