@@ -195,6 +195,8 @@ export interface StoreErrorOptions extends ErrorOptions {
   readonly details?: ErrorDetails | undefined;
   /** Overrides the default message. Keep etcd's messages intact, because clients compare them. */
   readonly message?: string | undefined;
+  /** @internal Text to append to the default message, after a colon. Ignored if `message` is given. */
+  readonly explanation?: string | undefined;
 }
 
 /**
@@ -224,15 +226,22 @@ export class StoreError extends Error {
   readonly outcome: Outcome;
   /** Structured details of the error, for example `compactRevision`. */
   readonly details: ErrorDetails;
+  /** @internal The text after the default message and a colon. Undefined if the message has another form. */
+  declare readonly explanation?: string;
 
   /** Applications need the constructor only to test their error handling. */
   constructor(code: ErrorCode, options: StoreErrorOptions = {}) {
+    const { message } = options;
+    const explanation = message === undefined ? options.explanation : explanationIn(message, code);
     // Node.js would print an own `cause` that is undefined.
-    super(options.message ?? ERRORS[code].message, options.cause === undefined ? {} : options);
+    super(message ?? explained(ERRORS[code].message, explanation), options.cause === undefined ? {} : options);
     this.code = code;
     this.status = (ERRORS[code] satisfies ErrorDefinition).status;
     this.outcome = options.outcome ?? "rejected";
     this.details = options.details ?? {};
+    // Not enumerable, because it repeats the message. A `#private` field would make the types of two copies of this
+    // package incompatible.
+    if (explanation !== undefined) Object.defineProperty(this, "explanation", { value: explanation });
   }
 
   /** Returns the name, code, status, outcome, message and details, for `JSON.stringify`. */
@@ -247,6 +256,18 @@ export class StoreError extends Error {
     const isOurs = error instanceof StoreError || (isError(error) && error.name === "StoreError" && "outcome" in error);
     return isOurs && (code === undefined || (error as StoreError).code === code);
   }
+}
+
+/** Joins the two parts of a message. */
+export function explained(summary: string, explanation: string | undefined): string {
+  return explanation === undefined ? summary : `${summary}: ${explanation}`;
+}
+
+/** Splits a whole message. Errors from the wire or from a worker thread have only that, and so do copies of errors. */
+function explanationIn(message: string, code: ErrorCode): string | undefined {
+  const summary = ERRORS[code].message;
+  const end = summary.length;
+  return message.startsWith(": ", end) && message.startsWith(summary) ? message.slice(end + 2) : undefined;
 }
 
 /**
@@ -320,16 +341,10 @@ export function bareMessageOf(error: unknown, prefixes: readonly string[] = ["qu
 /** For `bareMessageOf`: also takes off the prefix of the messages that are etcd's. */
 export const ALL_PREFIXES: readonly string[] = ["quorate: ", "etcdserver: "];
 
-/** The text that follows the default message of the error's code, and a colon. Undefined if the message has another form. */
-export function explanationOf({ code, message }: StoreError): string | undefined {
-  const start = `${ERRORS[code].message}: `;
-  return message.startsWith(start) ? message.slice(start.length) : undefined;
-}
-
 /** The error for a request that exceeds `limit` bytes. */
 export function tooLarge(bytes: number, limit: number): StoreError {
-  const message = `${ERRORS.REQUEST_TOO_LARGE.message}: it has ${bytes} bytes, and at most ${limit} are allowed`;
-  return new StoreError("REQUEST_TOO_LARGE", { message, details: { bytes, limit } });
+  const explanation = `it has ${bytes} bytes, and at most ${limit} are allowed`;
+  return new StoreError("REQUEST_TOO_LARGE", { explanation, details: { bytes, limit } });
 }
 
 /** The message of a `DEADLINE_EXCEEDED`. `what` is the call, such as `the put of "a"`. */
@@ -345,6 +360,6 @@ export function badConfig(what: string, cause?: unknown): StoreError {
 /** `why` is a message, or the error thrown while decoding the request. A `StoreError` is returned unchanged. */
 export function malformedRequest(why: unknown): StoreError {
   if (StoreError.is(why)) return why;
-  const [text, cause] = isError(why) ? [why.message, why] : [String(why), undefined];
-  return new StoreError("INVALID_REQUEST", { message: `${ERRORS.INVALID_REQUEST.message}: ${text}`, cause });
+  const [explanation, cause] = isError(why) ? [why.message, why] : [String(why), undefined];
+  return new StoreError("INVALID_REQUEST", { explanation, cause });
 }

@@ -4,7 +4,7 @@
  */
 
 import { isBytes } from "./bytes.ts";
-import { ERRORS, StoreError } from "./errors.ts";
+import { StoreError } from "./errors.ts";
 
 interface Issue {
   /** The path of the issue within the value, such as `.peers[0].name`. Empty for the value itself. */
@@ -38,7 +38,7 @@ export function check<T>(
   const issue = schema.validate(value);
   if (issue === undefined) return;
   const place = `${name}${issue.at}`.replace(/^\./, "") || "options";
-  throw new StoreError(code, { message: `${ERRORS[code].message}: ${issue.why(place)}` });
+  throw new StoreError(code, { explanation: issue.why(place) });
 }
 
 /** `what` completes the sentence "must be ...". */

@@ -2,7 +2,7 @@
 
 import { type Abortable, onceAborted } from "../base/abort.ts";
 import { deferred } from "../base/deferred.ts";
-import { bareMessageOf, ERRORS, explanationOf, forCaller, StoreError, timedOut } from "../base/errors.ts";
+import { bareMessageOf, ERRORS, explained, forCaller, StoreError, timedOut } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
@@ -404,14 +404,9 @@ function isInformative(error: unknown): boolean {
  */
 function deadlineError(cause: unknown): StoreError {
   if (StoreError.is(cause) && mayReconnect(cause) && !isRetryableAuthError(cause)) return unreachableError(cause);
-  const { code, message } = new StoreError("DEADLINE_EXCEEDED");
+  const code = "DEADLINE_EXCEEDED";
   if (!StoreError.is(cause) || !("missingMembers" in cause.details)) return new StoreError(code, { cause });
-  const { details } = cause;
-  return new StoreError(code, {
-    cause,
-    details,
-    message: `${message}: ${explanationOf(cause) ?? cause.message}`,
-  });
+  return new StoreError(code, { cause, details: cause.details, explanation: cause.explanation ?? cause.message });
 }
 
 /**
@@ -420,8 +415,9 @@ function deadlineError(cause: unknown): StoreError {
  */
 export function withCallNamed(error: unknown, request: Request, ms: number): unknown {
   if (!StoreError.is(error, "DEADLINE_EXCEEDED")) return error;
-  const { code, outcome, details, cause } = error;
-  const message = error.message.replace(ERRORS[code].message, () => timedOut(callText(request), ms));
+  const { code, outcome, details, cause, explanation } = error;
+  const hasOwnMessage = explanation === undefined && error.message !== ERRORS[code].message;
+  const message = hasOwnMessage ? error.message : explained(timedOut(callText(request), ms), explanation);
   return new StoreError(code, { message, outcome, details, cause });
 }
 
@@ -448,8 +444,7 @@ function callText(request: Request): string {
 
 /** No member was reachable, so the request was not sent. */
 function unreachableError(error: unknown): StoreError {
-  const { message } = ERRORS.UNAVAILABLE;
-  const hasPrefix = StoreError.is(error) && error.message.startsWith(`${message}:`);
-  if (hasPrefix || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
-  return new StoreError("UNAVAILABLE", { message: `${message}: ${bareMessageOf(error)}`, cause: error });
+  const isExplained = StoreError.is(error, "UNAVAILABLE") && error.explanation !== undefined;
+  if (isExplained || StoreError.is(error, "TOO_MANY_CONNECTIONS")) return error;
+  return new StoreError("UNAVAILABLE", { explanation: bareMessageOf(error), cause: error });
 }

@@ -1,7 +1,7 @@
 import { exponentialBackoff } from "../base/backoff.ts";
 import { decodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import { deferred } from "../base/deferred.ts";
-import { ERRORS, forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
+import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { check, func, listOf, object, oneOf, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import {
@@ -186,9 +186,8 @@ function throwCommitError(error: unknown, { ended }: ClientCallContext): never {
 }
 
 function tooManyConflicts(attempts: number): StoreError {
-  const why = `other writes conflicted with each of ${attempts} attempts: use a lock, or raise maxAttempts`;
-  const message = `${ERRORS.TOO_MANY_CONFLICTS.message}: ${why}`;
-  return new StoreError("TOO_MANY_CONFLICTS", { message, details: { attempts } });
+  const explanation = `other writes conflicted with each of ${attempts} attempts: use a lock, or raise maxAttempts`;
+  return new StoreError("TOO_MANY_CONFLICTS", { explanation, details: { attempts } });
 }
 
 type Reads = ReadonlyMap<string, GetOpResult>;

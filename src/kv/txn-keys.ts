@@ -11,7 +11,7 @@
  *   bytes of its name and value.
  */
 import { toByteString } from "../base/bytes.ts";
-import { ERRORS, StoreError } from "../base/errors.ts";
+import { StoreError } from "../base/errors.ts";
 import { isOneKey, type Span, spanOf } from "../protocol/range.ts";
 import type { Compare, RequestOp, TxnRequest } from "../protocol/requests.ts";
 import { endOf, type KeyWalker, type Store } from "./store.ts";
@@ -119,8 +119,8 @@ export class TxnKeys {
  * Reports only the limit: client sessions store this error, and a later release may stop counting at another number.
  */
 function tooManyKeys(limit: number): StoreError {
-  const message = `${ERRORS.TOO_MANY_KEYS.message}: at most ${limit} are allowed (maxTxnKeys)`;
-  return new StoreError("TOO_MANY_KEYS", { message, details: { limit } });
+  const explanation = `at most ${limit} are allowed (maxTxnKeys)`;
+  return new StoreError("TOO_MANY_KEYS", { explanation, details: { limit } });
 }
 
 /** The key space, split into segments at both ends of each range of a transaction, and around each key that it puts. */

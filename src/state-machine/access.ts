@@ -3,7 +3,7 @@
  * every member checks again when it applies the entry.
  */
 
-import { ERRORS, StoreError } from "../base/errors.ts";
+import { StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import type { KeyIndex } from "../kv/key-index.ts";
 import type { Lease } from "../lease/lease.ts";
@@ -45,8 +45,8 @@ export class Access {
     if (isAllowed(permissions)) return undefined;
     const user = this.#users.userByNumber(number)!.name;
     const lack = missingPermission(isAllowed, permissions);
-    const message = `${ERRORS.PERMISSION_DENIED.message}: the user ${user} needs ${lack}`;
-    return new StoreError("PERMISSION_DENIED", { message, details: { user, lack } });
+    const explanation = `the user ${user} needs ${lack}`;
+    return new StoreError("PERMISSION_DENIED", { explanation, details: { user, lack } });
   }
 
   mayReadKeys(number: number, keys: readonly Uint8Array[]): boolean {

@@ -1,5 +1,5 @@
 /** Corruption errors: what is corrupt, and where. raft-host/bootstrap/initial-state.ts adds the recovery instructions. */
-import { ERRORS, type ErrorDetails, StoreError } from "../base/errors.ts";
+import { type ErrorDetails, StoreError } from "../base/errors.ts";
 
 export function walCorrupt(what: string, details: ErrorDetails = {}, cause?: unknown): StoreError {
   return new StoreError("WAL_CORRUPT", {
@@ -21,7 +21,7 @@ export function stateCorrupt(what: string, details: ErrorDetails = {}, cause?: u
 export function otherFormat(what: string, version: number, known: number): StoreError {
   const [code, age] = version > known ? (["FORMAT_TOO_NEW", "newer"] as const) : (["FORMAT_TOO_OLD", "older"] as const);
   return new StoreError(code, {
-    message: `${ERRORS[code].message}: ${what} has format ${version}, this version reads format ${known}. Start the ${age} version again`,
+    explanation: `${what} has format ${version}, this version reads format ${known}. Start the ${age} version again`,
     details: { version, known },
   });
 }

@@ -3,7 +3,7 @@
  * can make room. Otherwise it is rejected, and raises a cluster-wide alarm. While the alarm is active, every member
  * rejects writes that need space. This member clears the alarm when it has space again.
  */
-import { ERRORS, StoreError } from "../../base/errors.ts";
+import { StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId } from "../../base/ids.ts";
 import { formatBytes } from "../../base/printable.ts";
 import type { Timer } from "../../platform/clock.ts";
@@ -357,5 +357,5 @@ const orZero = (bytes: number): number => (bytes === Infinity ? 0 : bytes);
 
 function noSpace(reason: string, quota?: Quota): StoreError {
   const details = quota === undefined ? {} : { quota: quota.name, quotaBytes: quota.bytes };
-  return new StoreError("NO_SPACE", { message: `${ERRORS.NO_SPACE.message}: ${reason}`, details });
+  return new StoreError("NO_SPACE", { explanation: reason, details });
 }

@@ -2,7 +2,7 @@
 
 import { unlessAborted } from "../../base/abort.ts";
 import type { Waiter } from "../../base/deferred.ts";
-import { ERRORS, type ErrorCode, malformedRequest, StoreError } from "../../base/errors.ts";
+import { type ErrorCode, malformedRequest, StoreError } from "../../base/errors.ts";
 import { type Revision, revision, type Term } from "../../base/ids.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
@@ -89,9 +89,8 @@ export class Responder {
     );
     if (missing === undefined) return error;
     const { code, outcome } = error;
-    const message = `${ERRORS[code].message}: ${missing.text}`;
     return new StoreError(code, {
-      message,
+      explanation: missing.text,
       outcome,
       cause: error,
       details: { missingMembers: missing.names.join(", ") },

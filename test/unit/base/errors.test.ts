@@ -1,7 +1,9 @@
+import { inspect } from "node:util";
 import { describe, expect, test } from "vitest";
 import { fail, InvariantError } from "../../../src/base/assert.ts";
 import { deferred } from "../../../src/base/deferred.ts";
-import { ERRORS, type ErrorCode, StoreError, stackOf } from "../../../src/base/errors.ts";
+import { ERRORS, type ErrorCode, forCaller, StoreError, stackOf } from "../../../src/base/errors.ts";
+import { decodeError, encodeError } from "../../../src/protocol/codec.ts";
 
 describe("StoreError", () => {
   test("takes message and status from the table, and defaults to the outcome rejected", () => {
@@ -27,6 +29,23 @@ describe("StoreError", () => {
       ...["unknown", { compactRevision: 7 }, "another text"],
       cause,
     ]);
+  });
+
+  test("an explanation follows the default message, and survives a copy and the wire", () => {
+    const error = new StoreError("NO_LEADER", { explanation: "missing: n1" });
+    for (const each of [error, forCaller(error), decodeError(encodeError(error))])
+      expect(each).toMatchObject({ message: "etcdserver: no leader: missing: n1", explanation: "missing: n1" });
+  });
+
+  test.each([undefined, "etcdserver: no leader", "etcdserver: no leader yet", "etcdserver: not leader: n1"])(
+    "NO_LEADER with the message %s has no explanation",
+    (message) => expect(new StoreError("NO_LEADER", { message }).explanation).toBeUndefined(),
+  );
+
+  test("the explanation is not printed, serialized or compared as a property", () => {
+    const error = new StoreError("NO_LEADER", { explanation: "missing: n1" });
+    expect(Object.keys(error)).toEqual(["name", "code", "status", "outcome", "details"]);
+    expect(inspect(error) + JSON.stringify(error)).not.toContain("explanation");
   });
 
   test("has no own `cause` without a cause, because Node.js would print it", () => {

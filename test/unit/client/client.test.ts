@@ -472,6 +472,31 @@ describe("failover", () => {
     expect(afterMs).toBeCloseTo(300);
   });
 
+  test.each([
+    ["etcdserver: no leader: n2 is missing", "n2 is missing"],
+    ["another text", "another text"],
+  ])("a timeout during the wait for a connection says why the last attempt failed: %s", async (message, why) => {
+    const script = await Script.open(1);
+    const member = script.member(1);
+    const details = { missingMembers: "n2" };
+    member.respond = () => {
+      member.dies();
+      member.dialed = () => new Promise(() => {});
+      return Promise.reject(new StoreError("NO_LEADER", { message, details }));
+    };
+    const { error } = await script.failure(script.client.put("a", "1", { timeoutMs: 300 }));
+    expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED", details });
+    expect(error.message).toBe(`quorate: the put of "a" has timed out after 300 ms: ${why}`);
+  });
+
+  test("a member's own message for a timeout reaches the caller unchanged", async () => {
+    const script = await Script.open(1);
+    const message = "quorate: the request was held back";
+    script.member(1).rejects("DEADLINE_EXCEEDED", { message });
+    const { error } = await script.failure(script.client.put("a", "1", { timeoutMs: 300 }));
+    expect(error).toMatchObject({ code: "DEADLINE_EXCEEDED", message });
+  });
+
   test.each<ErrorCode>(["PROTOCOL_VERSION", "BAD_CONFIG", "FORBIDDEN_ORIGIN"])(
     "%s is reported at once, since retrying would not help",
     async (code) => {
