@@ -3,13 +3,13 @@
  * step is an ordinary membership change that the existing quorum commits. So a wrong guess about who is dead costs a
  * snapshot, and never a write. `test/unit/autopilot/testdata` has examples.
  *
- * The conditions of a member. Several can hold at once:
+ * `decide` first gives each member exactly one state (`VoterState`, `LearnerState`), and then chooses a step by these
+ * states. The comments also use these terms for what the leader observes. Several can hold at once:
  * - *silent*: it has no Raft connection to the leader, and its process sends no report (`silentMs`).
  * - *lagging*: it has not caught up, and gets no snapshot. Its log may still grow (`laggingMs`).
  * - *stalled*: it is lagging, and its log has not grown for `swapAfterMs` (`isStalled`).
  * - *limping*: it responds, but keeps persisting entries much later than a quorum without it (`limp`, decision 81).
  * - *unresponsive*: it has missed the heartbeats of the last 500 ms, even if its connection is open (`isUnresponsive`).
- * - *overdue*: a learner that has been opening its data, or has made no progress, for 30 s (`isOverdue`).
  * - *late*: it has called `close()`, and its time to wait for a successor is over (`isLate`).
  * - *lost*: a voter that is disconnected or unresponsive, and whose swap is due within a minute (`isLost`).
  */
@@ -143,25 +143,51 @@ export type Decision =
    */
   | { readonly kind: "idle"; readonly reason: string | undefined; readonly settled: readonly MemberId[] };
 
-/** The members and spares, by what the leader can do with them. */
-interface Groups {
-  readonly voters: readonly ObservedMember[];
-  /** The voters that work, and are not closing. */
-  readonly staying: readonly ObservedMember[];
-  /** The voters that are shutting down and still run. Their processes wait for a successor. */
-  readonly closing: readonly ObservedMember[];
+type VoterState =
+  /** The voter is connected, has not stalled, and is not shutting down. */
+  | { readonly state: "staying" }
+  /** The voter is not connected, but may be about to come back. */
+  | { readonly state: "away" }
+  /** The voter is shutting down and still runs. Its process waits for a successor. */
+  | { readonly state: "closing" }
   /**
-   * The voters that have exited, lost their data, or have been silent or stalled for too long. They should be replaced
-   * now.
+   * The voter has exited, has lost its data, or has been silent or stalled for too long. It should be replaced now.
+   * With `isGuess`, only a timeout says so, and the voter may just be slow.
    */
-  readonly failed: readonly ObservedMember[];
+  | { readonly state: "failed"; readonly reason: string; readonly isGuess: boolean };
+
+type LearnerState =
+  /** The learner has caught up, and so can become a voter at once. */
+  | { readonly state: "standby" }
+  /** The learner is getting its copy of the data, so the next copy must wait. */
+  | { readonly state: "copying" }
+  /** The learner is silent or keeps lagging. The next copy does not wait for it, or that copy might never begin. */
+  | { readonly state: "stuck" }
+  /**
+   * The learner has been opening its data, or has made no progress, for 30 s. It may remain a learner while it creates
+   * its data. But its disk may hang, so no decision waits for it.
+   */
+  | { readonly state: "overdue" }
+  /** The learner will never be a voter, and should be removed. */
+  | { readonly state: "useless"; readonly reason: string };
+
+type Voter = ObservedMember & VoterState;
+type Learner = ObservedMember & LearnerState;
+type Spare = ObservedSpare & { readonly state: "spare" };
+type Candidate = Learner | Spare;
+
+/** The members and spares, grouped by their states. */
+interface Groups {
+  readonly voters: readonly Voter[];
+  readonly staying: readonly Voter[];
+  readonly closing: readonly Voter[];
+  /** The voters that need a successor. Closing voters come before failed ones, because their processes wait. */
+  readonly outgoing: readonly Voter[];
+  readonly learners: readonly Learner[];
+  readonly standbys: readonly Learner[];
   /** The learners and spares that may become voters. */
   readonly candidates: readonly Candidate[];
-  /** The learners among the candidates that have caught up, and so can become voters at once. */
-  readonly standbys: readonly ObservedMember[];
 }
-
-type Candidate = ObservedMember | ObservedSpare;
 
 /**
  * How long the leader waits after a voter begins to close, before it changes the voters. A platform's SIGTERMs reach
@@ -199,17 +225,12 @@ const SWAP_WAIT_MS_MAX = 60_000;
  */
 const ZONE_STANDBYS_MAX = 2;
 
-const isMember = (candidate: Candidate): candidate is ObservedMember => "isLearner" in candidate;
 const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
 /**
  * Whether the replica keeps crashing, or has limped. It is then the last choice for a copy of the data, or for a vote.
  * A replica that has only limped may still get a vote that its zone needs.
  */
 const isUnreliable = (replica: ObservedReplica): boolean => isCrashLooping(replica) || replica.hasLimped === true;
-/**
- * Whether a learner has been opening its data, or has made no progress, for 30 s. It may remain a learner while it
- * creates its data. But its disk may hang, so no decision waits for it.
- */
 const isOverdue = ({ openingMs, stalledMs }: ObservedMember): boolean =>
   Math.max(openingMs, stalledMs) >= LEARNER_TIMEOUT_MS;
 export const namesOf = (replicas: readonly ObservedReplica[]): string => replicas.map(({ name }) => name).join(", ");
@@ -293,22 +314,57 @@ export function releasesClosing(decision: Decision): boolean {
 }
 
 function groupsOf(policy: Policy, observation: Observation): Groups {
-  const { members, spares } = observation;
-  const voters = members.filter(({ isLearner }) => !isLearner);
-  const closing = voters.filter(({ isAlive, shutdown }) => isAlive && shutdown !== "no");
-  const failed = voters.filter((voter) => !closing.includes(voter) && whyFailed(policy, observation, voter));
-  const learners = members.filter(
-    (member) => member.isLearner && !isOverdue(member) && !whyUseless(policy, observation, member),
-  );
-  const free = spares.filter((spare) => !members.some((member) => hasAddress(member, spare)));
+  const { members } = observation;
+  const voters = members
+    .filter(({ isLearner }) => !isLearner)
+    .map((voter): Voter => ({ ...voter, ...voterState(policy, observation, voter) }));
+  const learners = members
+    .filter(({ isLearner }) => isLearner)
+    .map((learner): Learner => ({ ...learner, ...learnerState(policy, observation, learner) }));
+  const spares = observation.spares
+    .filter((spare) => !members.some((member) => hasAddress(member, spare)) && isEligible(policy, members, spare))
+    .map((spare): Spare => ({ ...spare, state: "spare" }));
   return {
     voters,
-    closing,
-    failed,
-    staying: voters.filter((voter) => isStaying(policy, voter)),
-    candidates: [...learners, ...free.filter((spare) => isEligible(policy, members, spare))],
-    standbys: learners.filter(({ isCaughtUp }) => isCaughtUp),
+    staying: inState(voters, "staying"),
+    closing: inState(voters, "closing"),
+    outgoing: [...inState(voters, "closing"), ...inState(voters, "failed")],
+    learners,
+    standbys: inState(learners, "standby"),
+    candidates: [...inState(learners, "standby", "copying", "stuck"), ...spares],
   };
+}
+
+function voterState(policy: Policy, observation: Observation, voter: ObservedMember): VoterState {
+  const { name, isAlive, shutdown, silentMs } = voter;
+  const { swapAfterMs } = policy;
+  const gone = (reason: string): VoterState => ({ state: "failed", reason, isGuess: false });
+  const timedOut = (reason: string): VoterState => ({ state: "failed", reason, isGuess: true });
+  if (isClaimed(observation, voter)) return gone(lostData(voter));
+  if (shutdown !== "no") return isAlive ? { state: "closing" } : gone(`${name} has shut down`);
+  if (silentMs >= swapAfterMs) return timedOut(`${name} has been silent for ${swapAfterMs} ms`);
+  if (isAlive && isStalled(policy, voter)) return timedOut(noProgress(voter, swapAfterMs));
+  return isStaying(policy, voter) ? { state: "staying" } : { state: "away" };
+}
+
+function learnerState(policy: Policy, observation: Observation, learner: ObservedMember): LearnerState {
+  const { name } = learner;
+  const voters = observation.members.filter(({ isLearner }) => !isLearner);
+  const timeoutMs = learner.isAlive && !learner.isConnected ? CREATION_TIMEOUT_MS : LEARNER_TIMEOUT_MS;
+  const useless = (reason: string): LearnerState => ({ state: "useless", reason });
+  if (learner.shutdown !== "no") return useless(`${name} is shutting down`);
+  if (learner.isDiskFull) return useless(`the disk of ${name} is full`);
+  if (!isEligible(policy, voters, learner)) return useless(`${name} may not vote`);
+  if (isClaimed(observation, learner)) return useless(lostData(learner));
+  if (learner.stalledMs >= timeoutMs) return useless(noProgress(learner, timeoutMs));
+  if (isOverdue(learner)) return { state: "overdue" };
+  if (learner.isCaughtUp) return { state: "standby" };
+  const isCopying = learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
+  return isCopying ? { state: "copying" } : { state: "stuck" };
+}
+
+function inState<T extends Voter | Candidate>(replicas: readonly T[], ...states: readonly T["state"][]): readonly T[] {
+  return replicas.filter(({ state }) => states.includes(state));
 }
 
 /** If the closing voters would take the quorum with them, the replicas that stay and have the data become the only voters. */
@@ -342,7 +398,7 @@ function isNeededLater(policy: Policy, { members, isAnyStaying }: Observation, g
 }
 
 function replaceVoters(policy: Policy, observation: Observation, groups: Groups): Change | undefined {
-  const { voters, staying, closing, failed, candidates, standbys } = groups;
+  const { voters, staying, closing, outgoing, candidates, standbys } = groups;
   const isSurplus = voters.length > policy.voters;
   const leaving = closing.find(({ shutdown }) => isSurplus || (shutdown === "leaving" && candidates.length === 0));
   if (leaving !== undefined && staying.length >= majority(voters.length - 1)) {
@@ -358,11 +414,11 @@ function replaceVoters(policy: Policy, observation: Observation, groups: Groups)
   const isShort = voters.length < policy.voters;
   // With an even number of voters, one more voter does not raise the quorum. So promote a standby at once.
   if (isShort && voters.length % 2 === 0 && standbys.length > 0) return grow(successors(standbys, staying, 1));
-  // Swap as many voters as there are standbys. Closing voters come before failed ones, because their processes wait.
-  const remove = [...closing, ...failed].slice(0, standbys.length);
+  // Swap as many voters as there are standbys.
+  const remove = outgoing.slice(0, standbys.length);
   if (remove.length > 0) {
-    const isGuess = remove.some((voter) => voter.shutdown === "no" && !isClaimed(observation, voter));
-    const reason = whyOutgoing(policy, observation, groups, remove);
+    const isGuess = remove.some((voter) => voter.state === "failed" && voter.isGuess);
+    const reason = whyOutgoing(remove);
     return { kind: "change", promote: successors(standbys, staying, remove.length), remove, reason, isGuess };
   }
   // A cluster of two voters loses its quorum twice as often as one with a single voter. So grow by two. Use only
@@ -415,45 +471,43 @@ function successors(
 
 /** The decision if the voters cannot or need not change: adds or removes a learner, or else waits or is idle. */
 function keepLearners(policy: Policy, observation: Observation, groups: Groups): Decision {
-  const { voters, closing, failed, candidates, standbys } = groups;
+  const { voters, closing, outgoing, learners, candidates, standbys } = groups;
   const { members, spares } = observation;
-  const learners = members.filter(({ isLearner }) => isLearner);
   const wanted = wantedLearners(policy, groups);
   const extra = zoneStandbys(groups, wanted);
   // An old standby is removed only after all wanted learners have the data.
-  const hasAll = wanted.every((each) => isMember(each) && each.isCaughtUp);
-  // Look at the overdue learners first. If the cluster has the maximum of learners, they are removed before a standby.
+  const hasAll = wanted.every(({ state }) => state === "standby");
+  // Look first at the overdue learners, also those that have become useless. If the cluster has the maximum of
+  // learners, they are removed before a standby.
   for (const learner of learners.toSorted((a, b) => Number(isOverdue(b)) - Number(isOverdue(a)))) {
+    const remove = (reason: string): Change => ({ kind: "change", promote: [], remove: [learner], reason });
+    if (learner.state === "useless") return remove(learner.reason);
     const isNeeded = wanted.includes(learner) || extra.includes(learner);
-    const isSurplus = !isNeeded && ((hasAll && !isOverdue(learner)) || learners.length >= LEARNERS_MAX);
-    const reason =
-      whyUseless(policy, observation, learner) ?? (isSurplus && `${learner.name} is not needed as a standby`);
-    if (reason) return { kind: "change", promote: [], remove: [learner], reason };
+    const isSurplus = !isNeeded && ((hasAll && learner.state !== "overdue") || learners.length >= LEARNERS_MAX);
+    if (isSurplus) return remove(`${learner.name} is not needed as a standby`);
   }
-  const outgoing = [...closing, ...failed];
   let need = voters.length < policy.voters ? shortage(policy, voters) : undefined;
-  if (outgoing.length > 0) need = whyOutgoing(policy, observation, groups, outgoing);
+  if (outgoing.length > 0) need = whyOutgoing(outgoing);
   // Copy the data to one learner at a time. The first copy is then complete sooner, and the leader keeps serving.
-  const copying = learners.find((learner) => isCopying(policy, learner) && !extra.includes(learner));
-  const spare = [...wanted, ...(need === undefined ? extra : [])].find(
-    (each): each is ObservedSpare => !isMember(each),
-  );
+  const copying = learners.find((learner) => learner.state === "copying" && !extra.includes(learner));
+  const spare = [...wanted, ...(need === undefined ? extra : [])].find((each) => each.state === "spare");
   if (spare !== undefined && copying === undefined) {
     return { kind: "add", spare, reason: need ?? `${spare.name} is to be a standby` };
   }
   let reason = need;
   if (copying !== undefined) reason = `${copying.name} is catching up`;
-  else if (need !== undefined && candidates.length === 0) reason = `${need}, and ${whyNoCandidate(observation)}`;
+  else if (need !== undefined && candidates.length === 0)
+    reason = `${need}, and ${whyNoCandidate(observation, groups)}`;
   else if (need !== undefined && standbys.length > 0) reason = `${need}, and grows when two standbys are stable`;
-  const mayTakeOver = (each: Candidate): boolean => !isMember(each) || each.silentMs < policy.swapAfterMs;
+  const mayTakeOver = (each: Candidate): boolean => each.state === "spare" || each.silentMs < policy.swapAfterMs;
   const hasHope = candidates.some(mayTakeOver) || isNeededLater(policy, observation, groups);
   if (closing.length > 0 && hasHope) return { kind: "wait", reason: reason! };
   // A deploy stops an old replica for each new one that is ready. While a voter is unreachable, that could take the
   // quorum. So no new replica is ready before that voter is swapped.
-  const awaitsSwap = voters.some((voter) => !outgoing.includes(voter) && isLost(policy, voter));
+  const awaitsSwap = inState(voters, "staying", "away").some((voter) => isLost(policy, voter));
   if (awaitsSwap && candidates.some(mayTakeOver)) return { kind: "idle", reason, settled: [] };
   // A spare is ready only after all wanted learners have got their copies of the data.
-  const isComplete = spare === undefined && !wanted.some((each) => isMember(each) && isCopying(policy, each));
+  const isComplete = spare === undefined && !wanted.some(({ state }) => state === "copying");
   // A spare at the address of a member is not ready. That member's process is gone, but may still seem connected.
   const free = spares.filter((each) => isComplete && !members.some((member) => hasAddress(member, each)));
   return { kind: "idle", reason, settled: [...standbys, ...free].map(({ id }) => id) };
@@ -467,17 +521,13 @@ function isLost({ swapAfterMs }: Policy, { isConnected, isUnresponsive, stalledM
  * The learners and spares that should have the data, the most urgent first: one for each voter that is missing or needs
  * a successor, and then the standbys.
  */
-function wantedLearners(policy: Policy, { voters, closing, failed, candidates }: Groups): readonly Candidate[] {
-  const kept = voters.filter(
-    (voter) =>
-      !closing.includes(voter) && !failed.includes(voter) && !isCrashLooping(voter) && voter.limp === undefined,
-  );
+function wantedLearners(policy: Policy, { voters, candidates }: Groups): readonly Candidate[] {
+  const kept = inState(voters, "staying", "away").filter((voter) => !isCrashLooping(voter) && voter.limp === undefined);
   const missing = Math.max(policy.voters, voters.length) - kept.length;
-  const isLastResort = (each: Candidate): boolean =>
-    isUnreliable(each) || (missing > 0 && isMember(each) && !each.isCaughtUp && !isCopying(policy, each));
+  const isLastResort = (each: Candidate): boolean => isUnreliable(each) || (missing > 0 && each.state === "stuck");
   // Prefer spares that have kept the sealed data through a restart. Then prefer the newest replicas, because a deploy
   // stops the old ones.
-  const isCheap = (each: Candidate): number => Number(!isMember(each) && each.needsNoSnapshot === true);
+  const isCheap = (each: Candidate): number => Number(each.state === "spare" && each.needsNoSnapshot === true);
   const ranked = candidates.toSorted(
     (a, b) => isCheap(b) - isCheap(a) || b.startedAt - a.startedAt || (a.name < b.name ? 1 : -1),
   );
@@ -500,30 +550,25 @@ function zoneStandbys({ voters, candidates }: Groups, wanted: readonly Candidate
 }
 
 /**
- * Whether a learner is getting its copy of the data, so that the next copy must wait. A learner that is silent or keeps
- * lagging does not count, or no other replica would ever get a copy.
- */
-function isCopying(policy: Policy, learner: ObservedMember): boolean {
-  if (learner.isCaughtUp || isOverdue(learner)) return false;
-  return learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
-}
-
-/**
  * Whether a candidate may vote: its name is allowed, and no live member keeps its name or address. If a replica could
  * replace a live member, two processes with one name would replace each other for ever.
  */
-function isEligible(policy: Policy, members: readonly ObservedMember[], candidate: Candidate): boolean {
+function isEligible(
+  policy: Policy,
+  members: readonly ObservedMember[],
+  candidate: ObservedMember | ObservedSpare,
+): boolean {
   const collides = (member: ObservedMember): boolean =>
-    keepsName(member, candidate) || (member.isAlive && !isMember(candidate) && hasAddress(member, candidate));
+    keepsName(member, candidate) || (member.isAlive && "peerUrl" in candidate && hasAddress(member, candidate));
   return mayVote(policy, candidate.name) && !members.some(collides);
 }
 
-function keepsName(member: ObservedMember, { name }: Candidate): boolean {
+function keepsName(member: ObservedMember, { name }: ObservedReplica): boolean {
   return member.isAlive && member.name === name && member.shutdown === "no";
 }
 
-function whyNoCandidate({ members, spares }: Observation): string {
-  const overdue = members.find((member) => member.isLearner && isOverdue(member));
+function whyNoCandidate({ members, spares }: Observation, { learners }: Groups): string {
+  const overdue = learners.find(({ state }) => state === "overdue");
   if (overdue !== undefined) return `${overdue.name} is still creating its data`;
   const namesake = members.find((member) => spares.some((spare) => keepsName(member, spare)));
   return namesake === undefined ? "there is no spare" : `a spare has the same name as ${namesake.name}`;
@@ -542,36 +587,10 @@ function isClaimed({ members, spares, recentlyReplaced }: Observation, member: O
   return hasName || spares.some((spare) => hasAddress(member, spare));
 }
 
-/** Why this voter should be replaced now. Undefined while the voter works, or may be about to come back. */
-function whyFailed(policy: Policy, observation: Observation, voter: ObservedMember): string | undefined {
-  const { name } = voter;
-  if (isClaimed(observation, voter)) return lostData(voter);
-  if (voter.shutdown !== "no") return `${name} has shut down`;
-  if (voter.silentMs >= policy.swapAfterMs) return `${name} has been silent for ${policy.swapAfterMs} ms`;
-  return voter.isAlive && isStalled(policy, voter) ? noProgress(voter, policy.swapAfterMs) : undefined;
-}
-
-/** Why this learner will never be a voter, and should be removed. Undefined if it may still become one. */
-function whyUseless(policy: Policy, observation: Observation, learner: ObservedMember): string | undefined {
-  const { name } = learner;
-  const voters = observation.members.filter(({ isLearner }) => !isLearner);
-  if (learner.shutdown !== "no") return `${name} is shutting down`;
-  if (learner.isDiskFull) return `the disk of ${name} is full`;
-  if (!isEligible(policy, voters, learner)) return `${name} may not vote`;
-  if (isClaimed(observation, learner)) return lostData(learner);
-  const timeoutMs = learner.isAlive && !learner.isConnected ? CREATION_TIMEOUT_MS : LEARNER_TIMEOUT_MS;
-  return learner.stalledMs >= timeoutMs ? noProgress(learner, timeoutMs) : undefined;
-}
-
-function whyOutgoing(
-  policy: Policy,
-  observation: Observation,
-  { closing }: Groups,
-  voters: readonly ObservedMember[],
-): string {
-  const waiting = voters.filter((voter) => closing.includes(voter));
-  const reasons = voters.flatMap((voter) => (waiting.includes(voter) ? [] : whyFailed(policy, observation, voter)));
-  return (waiting.length > 0 ? [shuttingDown(waiting), ...reasons] : reasons).join("; ");
+function whyOutgoing(voters: readonly Voter[]): string {
+  const closing = inState(voters, "closing");
+  const reasons = voters.flatMap((voter) => (voter.state === "failed" ? [voter.reason] : []));
+  return (closing.length > 0 ? [shuttingDown(closing), ...reasons] : reasons).join("; ");
 }
 
 function hasAddress({ peerUrls }: ObservedMember, { peerUrl }: ObservedSpare): boolean {

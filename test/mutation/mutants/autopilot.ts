@@ -95,7 +95,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
     {
       in: "replaceVoters",
       find: "const replaced = voters.find((member) => eligible.some((spare) => hasAddress(member, spare)));",
-      replace: "const replaced = failed[0];",
+      replace: 'const replaced = inState(voters, "failed")[0];',
     },
     "a silent voter keeps its vote",
   ),
@@ -114,7 +114,11 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   pilot(
     "promotes-early",
     "a learner gets a vote before it has caught up",
-    { in: "groupsOf", find: "({ isCaughtUp }) => isCaughtUp", replace: "() => true" },
+    {
+      in: "groupsOf",
+      find: 'inState(learners, "standby")',
+      replace: 'inState(learners, "standby", "copying", "stuck")',
+    },
     "the closing voter waits",
   ),
   pilot(
@@ -126,7 +130,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   pilot(
     "stuck-learner",
     "a learner without progress keeps the next one from its copy",
-    { in: "isCopying", find: "learner.laggingMs < policy.swapAfterMs", replace: "true" },
+    { in: "learnerState", find: "learner.laggingMs < policy.swapAfterMs", replace: "true" },
     "hazard 8:",
   ),
   pilot(
@@ -184,7 +188,11 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   modelled(
     "shrinks-to-empty",
     "a cluster shrinks to a learner without the data",
-    { in: "shrink", find: "successors(standbys,", replace: "successors(groups.candidates.filter(isMember)," },
+    {
+      in: "shrink",
+      find: "successors(standbys,",
+      replace: 'successors(groups.candidates.filter((each) => each.state !== "spare"),',
+    },
     "shutdown",
   ),
   modelled(
@@ -214,7 +222,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   modelled(
     "keeps-standbys",
     "an old standby is never removed",
-    { in: "keepLearners", find: "hasAll && !isOverdue(learner)", replace: "false" },
+    { in: "keepLearners", find: 'hasAll && learner.state !== "overdue"', replace: "false" },
     "repair",
   ),
   modelled(
@@ -226,7 +234,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   modelled(
     "keeps-stalled",
     "a voter whose disk hangs keeps its vote",
-    { in: "whyFailed", find: "voter.isAlive && isStalled(policy, voter)", replace: "false" },
+    { in: "voterState", find: "isAlive && isStalled(policy, voter)", replace: "false" },
     "repair",
   ),
   modelled(
@@ -256,19 +264,19 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   pilot(
     "slow-join",
     "a learner with a slow disk is removed while it creates its data",
-    { in: "whyUseless", find: "learner.isAlive && !learner.isConnected", replace: "false" },
+    { in: "learnerState", find: "learner.isAlive && !learner.isConnected", replace: "false" },
     "needs a minute",
   ),
   pilot(
     "slow-join-is-surplus",
     "a learner with a slow disk is removed as surplus",
-    { in: "keepLearners", find: "!isOverdue(learner)", replace: "true" },
+    { in: "keepLearners", find: 'learner.state !== "overdue"', replace: "true" },
     "needs a minute",
   ),
   pilot(
     "waits-for-slow-join",
     "the leader counts on a learner whose disk hangs",
-    { in: "groupsOf", find: "!isOverdue(member)", replace: "true" },
+    { in: "groupsOf", find: '"stuck"', replace: '"stuck", "overdue"' },
     "after 30 seconds",
   ),
   pilot(
@@ -280,7 +288,11 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   pilot(
     "slow-join-delays-copies",
     "a new leader starts no copy beside a learner whose disk has hung since an earlier term",
-    { in: "isCopying", find: "isOverdue(learner)", replace: "false" },
+    {
+      in: "keepLearners",
+      find: 'learner.state === "copying"',
+      replace: '["copying", "overdue"].includes(learner.state)',
+    },
     "after 30 seconds",
   ),
   gray(
@@ -389,7 +401,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   platform(
     "drops-old-standby",
     "an old standby is removed before the new one has the data",
-    { in: "keepLearners", find: "hasAll && !isOverdue", replace: "true && !isOverdue" },
+    { in: "keepLearners", find: "hasAll &&", replace: "" },
     "the old ones stay",
   ),
   platform(
@@ -419,7 +431,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   platform(
     "lagging-blocks",
     "a standby that keeps lagging keeps all others from their copies",
-    { in: "isCopying", find: "learner.laggingMs", replace: "learner.stalledMs" },
+    { in: "learnerState", find: "learner.laggingMs", replace: "learner.stalledMs" },
     "keeps lagging",
   ),
   platform(
@@ -535,7 +547,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   churn(
     "no-swap",
     "a silent voter is never swapped",
-    { in: "whyFailed", find: "voter.silentMs >= policy.swapAfterMs", replace: "false" },
+    { in: "voterState", find: "silentMs >= swapAfterMs", replace: "false" },
     { severity: "survivable", faults: ["lost replica"] },
   ),
   churn(
