@@ -232,7 +232,7 @@ export class StoreError extends Error {
   /** Applications need the constructor only to test their error handling. */
   constructor(code: ErrorCode, options: StoreErrorOptions = {}) {
     const { message } = options;
-    const explanation = message === undefined ? options.explanation : explanationIn(message, code);
+    const explanation = typeof message === "string" ? explanationIn(message, code) : options.explanation;
     // Node.js would print an own `cause` that is undefined.
     super(message ?? explained(ERRORS[code].message, explanation), options.cause === undefined ? {} : options);
     this.code = code;
