@@ -148,7 +148,7 @@ type VoterState =
   | { readonly state: "staying" }
   /** The voter is not connected, but may be about to come back. */
   | { readonly state: "away" }
-  /** The voter is shutting down and still runs. Its process waits for a successor. */
+  /** The voter is shutting down, also with `leave`, and still runs. Its process waits for a successor. */
   | { readonly state: "closing" }
   /**
    * The voter has exited, has lost its data, or has been silent or stalled for too long. It should be replaced now.
@@ -161,14 +161,17 @@ type LearnerState =
   | { readonly state: "standby" }
   /** The learner is getting its copy of the data, so the next copy must wait. */
   | { readonly state: "copying" }
-  /** The learner is silent or keeps lagging. The next copy does not wait for it, or that copy might never begin. */
+  /**
+   * The learner is silent or keeps lagging, but may still get a vote once it has caught up. The next copy does not wait for
+   * it, or that copy might never begin.
+   */
   | { readonly state: "stuck" }
   /**
-   * The learner has been opening its data, or has made no progress, for 30 s. It may remain a learner while it creates
-   * its data. But its disk may hang, so no decision waits for it.
+   * The learner has been creating or opening its data for 30 s, and is not useless yet. Its disk may hang, so no decision
+   * waits for it.
    */
   | { readonly state: "overdue" }
-  /** The learner will never be a voter, and should be removed. */
+  /** The learner cannot become a voter, or takes too long. It should be removed. */
   | { readonly state: "useless"; readonly reason: string };
 
 type Voter = ObservedMember & VoterState;
@@ -231,7 +234,8 @@ const isCrashLooping = ({ crashes }: ObservedReplica): boolean => crashes >= 2;
  * A replica that has only limped may still get a vote that its zone needs.
  */
 const isUnreliable = (replica: ObservedReplica): boolean => isCrashLooping(replica) || replica.hasLimped === true;
-const isOverdue = ({ openingMs, stalledMs }: ObservedMember): boolean =>
+/** Whether the learner has been opening its data, or has made no progress, for 30 s. It is then overdue or useless. */
+const takesTooLong = ({ openingMs, stalledMs }: ObservedMember): boolean =>
   Math.max(openingMs, stalledMs) >= LEARNER_TIMEOUT_MS;
 export const namesOf = (replicas: readonly ObservedReplica[]): string => replicas.map(({ name }) => name).join(", ");
 
@@ -357,7 +361,7 @@ function learnerState(policy: Policy, observation: Observation, learner: Observe
   if (!isEligible(policy, voters, learner)) return useless(`${name} may not vote`);
   if (isClaimed(observation, learner)) return useless(lostData(learner));
   if (learner.stalledMs >= timeoutMs) return useless(noProgress(learner, timeoutMs));
-  if (isOverdue(learner)) return { state: "overdue" };
+  if (takesTooLong(learner)) return { state: "overdue" };
   if (learner.isCaughtUp) return { state: "standby" };
   const isCopying = learner.silentMs < LEARNER_GRACE_MS && learner.laggingMs < policy.swapAfterMs;
   return isCopying ? { state: "copying" } : { state: "stuck" };
@@ -448,6 +452,7 @@ function moveVote(policy: Policy, { voters, staying, standbys }: Groups): Change
   };
   const looping = voters.find(isCrashLooping);
   if (looping !== undefined) return swap(looping, sound, `${looping.name} keeps crashing`);
+  // The other reasons can wait. While a voter is down, a failure of the successor could take the quorum.
   if (staying.length < voters.length) return undefined;
   const limping = voters.find(({ limp }) => limp !== undefined);
   if (limping !== undefined) return swap(limping, sound, limps(limping));
@@ -477,9 +482,9 @@ function keepLearners(policy: Policy, observation: Observation, groups: Groups):
   const extra = zoneStandbys(groups, wanted);
   // An old standby is removed only after all wanted learners have the data.
   const hasAll = wanted.every(({ state }) => state === "standby");
-  // Look first at the overdue learners, also those that have become useless. If the cluster has the maximum of
-  // learners, they are removed before a standby.
-  for (const learner of learners.toSorted((a, b) => Number(isOverdue(b)) - Number(isOverdue(a)))) {
+  // Look first at the learners that take too long. If the cluster has the maximum of learners, they are removed before a
+  // standby.
+  for (const learner of learners.toSorted((a, b) => Number(takesTooLong(b)) - Number(takesTooLong(a)))) {
     const remove = (reason: string): Change => ({ kind: "change", promote: [], remove: [learner], reason });
     if (learner.state === "useless") return remove(learner.reason);
     const isNeeded = wanted.includes(learner) || extra.includes(learner);
