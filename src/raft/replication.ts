@@ -87,8 +87,12 @@ export function handleAppend(core: CoreState, from: MemberId, message: Append): 
   }
   // Later entries in this log may come from a deposed leader: neither acknowledge nor commit them (A5, A6, B20).
   const proven = (prevIndex + entries.length) as LogIndex;
-  core.commitTo(Math.min(message.commit, proven), "A6");
-  acknowledge(core, from, session, proven);
+  const commit = Math.min(message.commit, proven);
+  // A response to a new commit index would only wake the leader. If the leader does need one, as after a lost
+  // acknowledgement, it repeats the append after the next heartbeat. The commit index is then no longer new (A18).
+  const isCommitUpdate = entries.length === 0 && commit > core.commit;
+  core.commitTo(commit, "A6");
+  if (!isCommitUpdate) acknowledge(core, from, session, proven);
 }
 
 /**

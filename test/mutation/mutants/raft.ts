@@ -44,6 +44,15 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     "replication",
     "B20",
   ),
+  rule(
+    core("a18-never-responds", "never acknowledges an empty append", [], {
+      in: "handleAppend",
+      find: "entries.length === 0 && commit > core.commit",
+      replace: "entries.length === 0",
+    }),
+    "replication",
+    "learns of a lost acknowledgement",
+  ),
   core(
     "a8-stale-rejections",
     "acts on stale rejections",

@@ -56,13 +56,6 @@ describe("a follower's response to an append", () => {
     ["A2: below the commit, without adding anything", append(4, [0, 0], [1, 3, 3]), "ok 1", [1, 1, 2, 2], 1],
     ["A6: commits what the message proves", append(4, [1, 1], [1], { commit: at(9) }), "ok 2", [1, 1, 2, 2], 2],
     ["A6: commits what the leader says", append(4, [4, 2], [4], { commit: at(3) }), "ok 5", [1, 1, 2, 2, 4], 3],
-    [
-      "B20: a tail of a dead leader is not committed",
-      append(4, [2, 1], [], { commit: at(4) }),
-      "ok 2",
-      [1, 1, 2, 2],
-      2,
-    ],
     ["A7: too far: hints at the end of its log", append(4, [9, 4], [4]), "refused 9 hint 4@2", [1, 1, 2, 2], 1],
     [
       "A7: another term: hints below the run that is too new",
@@ -92,6 +85,19 @@ describe("a follower's response to an append", () => {
     const status = core.raft.status();
     expect(Array.from({ length: status.lastIndex }, (_, i) => core.raft.termAt(at(i + 1)))).toEqual(terms);
     expect(status.commit).toBe(commit);
+  });
+
+  test("B20: a tail of a dead leader is not committed", () => {
+    const core = new Core({ log: [1, 1, 2, 2], commit: 1 }).step(2, append(4, [2, 1], [], { commit: at(4) }));
+    expect(core.raft.status()).toMatchObject({ lastIndex: 4, commit: 2 });
+  });
+
+  test("A18: a new commit index gets no response, but the same append does if it comes again", () => {
+    const core = new Core({ log: [1, 1, 2, 2], commit: 1 });
+    const update = append(4, [2, 1], [], { commit: at(4) });
+    expect(only(core.step(2, update).sync(), "appendResponse")).toEqual([]);
+    const [again] = only(core.step(2, update).sync(), "appendResponse");
+    expect(again?.message).toMatchObject({ index: 2, rejected: false });
   });
 
   test.each([
@@ -311,6 +317,19 @@ describe("streaming", () => {
     group.propose(1, "lost");
     group.lose();
     group.until(() => group.node(3).raft.status().commit === group.node(1).raft.status().lastIndex, "3 has it");
+  });
+
+  test("learns of a lost acknowledgement, although a new commit index gets no response (A18)", () => {
+    const group = new Group({ voters: 3 });
+    group.elect(1);
+    group.blocked.add(`${m(3)}>${m(1)}`);
+    group.propose(1, "a");
+    group.settle();
+    group.heal();
+    const { raft } = group.node(1);
+    const matchOfThird = () => raft.status().progress.find(({ id }) => id === m(3))?.match;
+    expect([group.node(3).raft.status().commit, matchOfThird()]).toEqual([3, 2]);
+    group.until(() => matchOfThird() === 3, "the leader knows that 3 has the entry");
   });
 
   test("sends only one probe until there is a response", () => {
