@@ -18,8 +18,8 @@
  * acknowledgements sent, and entries applied. `checkSend` and `checkApply` assert this against the WAL itself, because
  * the core knows only what the driver has told it.
  *
- * While a caller waits or a write is in flight, a timer fires at every tick. Otherwise the driver sleeps until the core
- * has something to do (decision 59).
+ * The driver sleeps until the core has something to do (decision 59). It wakes sooner to check the deadlines of callers,
+ * and at each tick while a leader waits for its disk.
  */
 import { fail } from "../base/assert.ts";
 import { measure } from "../base/binary.ts";
@@ -461,9 +461,22 @@ export class Driver {
 
   /** A sleep is shorter than an election timeout, because `#tick` takes a longer time for a pause of this process. */
   get #ticksUntilDue(): number {
-    const { raft, proposals, reads, electionTicks } = this.#options;
+    const { raft, proposals, reads, tickMs, electionTicks } = this.#options;
+    if (proposals.parkedCount > 0 || this.#isLeaderWaitingForDisk) return 1;
     const isBusy = this.#writing || proposals.count > 0 || reads.count > 0;
-    return isBusy ? 1 : Math.min(raft.ticksUntilDue, electionTicks - 1);
+    const checkTicks = isBusy ? Math.ceil(DEADLINE_CHECK_MS / tickMs) : Infinity;
+    return Math.min(raft.ticksUntilDue, checkTicks, electionTicks - 1);
+  }
+
+  /**
+   * Whether the leader's write in flight is slow, or holds back other work. Then each tick is needed: it ends the hold, and
+   * the limp detector measures the write in ticks.
+   */
+  get #isLeaderWaitingForDisk(): boolean {
+    if (!this.#writing || this.#leading === undefined) return false;
+    const { raft, clock, tickMs } = this.#options;
+    const isSlow = Math.max(this.#lastWriteMs, clock.now() - this.#writeStartedAt) >= tickMs;
+    return isSlow || this.#outbox.length > 0 || raft.holdsAppends;
   }
 
   #sleep(ticks: number): void {

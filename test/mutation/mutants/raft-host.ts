@@ -27,9 +27,40 @@ const limp = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   edits: [edit],
   probe: { kind: "rule", file: "test/unit/raft-host/limp-detector.test.ts", name },
 });
+/** The driver sleeps through a tick that it needs. */
+const oversleeps = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  id: `driver-sleeps-${id}`,
+  what,
+  edits: [edit],
+  probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name },
+});
 const FIRST_STARTS: Probe = { kind: "small", cases: ["first-start/lose", "first-start/replace", "first-start/alone"] };
 
 export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
+  oversleeps(
+    "parked",
+    "a rejected proposal waits for the next check of deadlines",
+    { in: "Driver.#ticksUntilDue", find: "proposals.parkedCount > 0 || ", replace: "" },
+    "retries a proposal at the next tick",
+  ),
+  oversleeps(
+    "outbox",
+    "a hung write holds back proposals until the next heartbeat",
+    { in: "Driver.#isLeaderWaitingForDisk", find: " || this.#outbox.length > 0", replace: "" },
+    "to propose the next command",
+  ),
+  oversleeps(
+    "appends",
+    "a hung write holds back the commit index until the next heartbeat",
+    { in: "Driver.#isLeaderWaitingForDisk", find: " || raft.holdsAppends", replace: "" },
+    "to send the commit index",
+  ),
+  oversleeps(
+    "slow-write",
+    "the limp detector sees a slow write only at heartbeats",
+    { in: "Driver.#isLeaderWaitingForDisk", find: "isSlow || ", replace: "" },
+    "to measure the write",
+  ),
   {
     id: "d-acknowledge-before-write",
     catalogue: ["B10", "B09"],

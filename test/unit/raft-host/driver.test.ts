@@ -10,7 +10,7 @@ import { sleep } from "../../../src/platform/clock.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
 import type { Append, Message } from "../../../src/raft/message.ts";
 import { entry } from "../../support/storage.ts";
-import { FLUSH_BYTES, OTHER, RaftHostFixture } from "./raft-host-fixture.ts";
+import { FLUSH_BYTES, OTHER, RaftHostFixture, THIRD } from "./raft-host-fixture.ts";
 
 /** The first entries of term 1, from the leader. */
 const append = (count: number, more: Partial<Append> = {}): Append => ({
@@ -365,6 +365,68 @@ describe("a driver that sleeps", () => {
     await member.leadOthers();
     await member.world.runFor(850);
     expect(member.sentOfKind("heartbeat")).toHaveLength(2 * 8);
+  });
+
+  test("does not wake up at each tick while a follower writes, and its caller waits", async () => {
+    const member = await RaftHostFixture.open(3);
+    member.driver.start();
+    member.hear(heartbeat);
+    await member.world.runFor(100);
+    member.disk.stall(true);
+    member.hear(append(1));
+    member.put("a");
+    await member.world.runFor(1);
+    const before = member.world.clock.events;
+    await member.world.runFor(500);
+    expect(member.world.clock.events - before).toBeLessThanOrEqual(6);
+  });
+
+  test("retries a proposal at the next tick if a transfer has failed", async () => {
+    const member = await RaftHostFixture.open(3);
+    member.driver.start();
+    member.hear(heartbeat);
+    await member.world.runFor(101);
+    member.put("a");
+    await member.world.runFor(1);
+    const refs = member.sentOfKind("forwardPropose")[0]!.proposals.map(({ ref }) => ref);
+    member.hear({ kind: "proposeRejected", refs, reason: "transferring" });
+    await member.world.runFor(20);
+    expect(member.sentOfKind("forwardPropose")).toHaveLength(2);
+  });
+
+  describe("wakes up at each tick while the leader's write hangs", () => {
+    /** The write has begun just after a heartbeat, so the core has nothing to do for five ticks. */
+    async function leaderWithHungWrite(): Promise<RaftHostFixture> {
+      const member = await RaftHostFixture.open(3);
+      await member.leadOthers();
+      for (const follower of [OTHER, THIRD]) member.acknowledge(follower);
+      await member.world.until(() => member.sentOfKind("heartbeat").length === 4, 1_000);
+      member.disk.stall(true);
+      member.put("a");
+      await member.world.runFor(1);
+      return member;
+    }
+
+    test("to propose the next command", async () => {
+      const member = await leaderWithHungWrite();
+      const { proposal } = member.put("b");
+      await member.world.runFor(20);
+      expect(proposal.group?.appended).toBeDefined();
+    });
+
+    test("to send the commit index of the followers' quorum", async () => {
+      const member = await leaderWithHungWrite();
+      for (const follower of [OTHER, THIRD]) member.acknowledge(follower);
+      await member.world.runFor(22);
+      expect(member.sentOfKind("append").at(-1)?.commit).toBe(member.raft.status().lastIndex);
+    });
+
+    test("to measure the write", async () => {
+      const member = await leaderWithHungWrite();
+      for (const follower of [OTHER, THIRD]) member.acknowledge(follower);
+      await member.world.runFor(260);
+      expect(member.driver.limpDetector?.isSlow(member.raft.status().id)).toBe(true);
+    });
   });
 
   test("wakes up for the deadline of a read", async () => {
