@@ -221,7 +221,7 @@ export class Driver {
       this.#options.raft.step(from, message);
       this.unplannedLeaderChanges.onMessage(message);
       if (message.kind === "timeoutNow") this.#transfer = { from, term: message.term };
-      const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1;
+      const isIdleHeartbeat = message.kind === "heartbeat" && this.#sleepTicks > 1 && !this.#isBusy;
       const isAppend = message.kind === "append" || message.kind === "appendResponse";
       this.wake(isIdleHeartbeat || (this.#batchDelay.isAlone && isAppend));
     } catch (error) {
@@ -439,8 +439,9 @@ export class Driver {
       const record = batch ?? { hardState, truncateFrom: undefined, entries: [], install: undefined };
       await wal.append(record, { stateNumber, seenMembers });
       if (this.#stopped) return;
-      this.#slowWriteReported = false;
       this.#lastWriteMs = clock.now() - this.#writeStartedAt;
+      this.#reportIfSlow(this.#lastWriteMs);
+      this.#slowWriteReported = false;
       this.#batchDelay.onWritten(this.#lastWriteMs);
       for (const waiter of waiters) waiter.done();
       waiters = [];
@@ -461,11 +462,16 @@ export class Driver {
 
   /** A sleep is shorter than an election timeout, because `#tick` takes a longer time for a pause of this process. */
   get #ticksUntilDue(): number {
-    const { raft, proposals, reads, tickMs, electionTicks } = this.#options;
+    const { raft, proposals, tickMs, electionTicks } = this.#options;
     if (proposals.parkedCount > 0 || this.#isLeaderWaitingForDisk) return 1;
-    const isBusy = this.#writing || proposals.count > 0 || reads.count > 0;
-    const checkTicks = isBusy ? Math.ceil(DEADLINE_CHECK_MS / tickMs) : Infinity;
+    const checkTicks = this.#isBusy ? Math.ceil(DEADLINE_CHECK_MS / tickMs) : Infinity;
     return Math.min(raft.ticksUntilDue, checkTicks, electionTicks - 1);
+  }
+
+  /** Whether a write is in flight, or a caller waits. */
+  get #isBusy(): boolean {
+    const { proposals, reads } = this.#options;
+    return this.#writing || proposals.count > 0 || reads.count > 0;
   }
 
   /**
@@ -511,8 +517,9 @@ export class Driver {
       return;
     }
     this.#checkSlowDisk(now);
-    // Deadlines are seconds away, so it is enough to check them at some of the ticks.
-    if (now - this.#deadlinesCheckedAt >= DEADLINE_CHECK_MS) {
+    // Deadlines are seconds away, so it is enough to check them at some of the ticks. The last timer may have been later
+    // than this one, which must not skip a check.
+    if (now - this.#deadlinesCheckedAt >= DEADLINE_CHECK_MS - tickMs / 2) {
       this.#deadlinesCheckedAt = now;
       proposals.expire(now);
       reads.expire(now);
@@ -552,15 +559,20 @@ export class Driver {
     this.#leading = { detector, slowLeader };
   }
 
+  /** Reports each slow write once: while it is in flight, or else when it completes. */
+  #reportIfSlow(writeMs: number): void {
+    const { electionTimeoutMs, log } = this.#options;
+    if (writeMs < electionTimeoutMs || this.#slowWriteReported) return;
+    this.#slowWriteReported = true;
+    this.slowWrites += 1;
+    log.warn({ ms: writeMs }, "slow WAL fsync: longer than the election timeout");
+  }
+
   /** Reports a write that stalls. A leader whose disk hangs or limps transfers its leadership (design section 4). */
   #checkSlowDisk(now: number): void {
-    const { raft, electionTimeoutMs, log } = this.#options;
+    const { raft, log } = this.#options;
     const writingMs = this.#writing ? now - this.#writeStartedAt : 0;
-    if (writingMs >= electionTimeoutMs && !this.#slowWriteReported) {
-      this.#slowWriteReported = true;
-      this.slowWrites += 1;
-      log.warn({ ms: writingMs }, "slow WAL fsync: longer than the election timeout");
-    }
+    this.#reportIfSlow(writingMs);
     if (this.#leading === undefined) return;
     const { detector, slowLeader } = this.#leading;
     const status = raft.status();

@@ -35,7 +35,10 @@ const EXPIRE_AFTER_MS = 60_000;
 
 /** The sample with which a member began to limp, in whole milliseconds. */
 export interface Limp {
-  /** A quorum without the member committed the entry within this time. */
+  /**
+   * A quorum without the member committed the entry in about this time. A leader with a fast disk looks only at its
+   * heartbeats, so the error can be a heartbeat interval.
+   */
   readonly commitMs: number;
   /** So much later, the member still lacked the entry. */
   readonly lagMs: number;

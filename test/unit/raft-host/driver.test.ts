@@ -148,6 +148,19 @@ test("a write that takes longer than an election timeout is counted once", async
   expect(member.driver.slowWrites).toBe(1);
 });
 
+test("a slow write is counted even if it ends before the driver wakes up again", async () => {
+  const member = await RaftHostFixture.open(1);
+  await member.lead();
+  await member.done("a");
+  member.disk.stall(true);
+  const slow = member.put("b");
+  await member.world.runFor(1_000);
+  expect(member.driver.slowWrites).toBe(0);
+  member.disk.stall(false);
+  await member.world.settle(slow.applied);
+  expect(member.driver.slowWrites).toBe(1);
+});
+
 describe("proposals that arrive while the leader writes", () => {
   /** The log positions of three puts, the first of which starts a write. */
   async function positionsOf(member: RaftHostFixture): Promise<(readonly [index: number, position: number])[]> {
@@ -427,6 +440,19 @@ describe("a driver that sleeps", () => {
       await member.world.runFor(260);
       expect(member.driver.limpDetector?.isSlow(member.raft.status().id)).toBe(true);
     });
+  });
+
+  test("checks the deadlines 100 ms after a timer that was late", async () => {
+    const member = await RaftHostFixture.open(3);
+    const { clock } = member.world;
+    member.driver.start();
+    const deadline = clock.now() + 150;
+    const read = member.reads.wait(deadline).catch(() => clock.now());
+    await member.world.runFor(119);
+    member.world.host("n1").pause();
+    await member.world.runFor(3);
+    member.world.host("n1").resume();
+    expect(await member.world.settle(read)).toBeLessThanOrEqual(deadline + 100);
   });
 
   test("wakes up for the deadline of a read", async () => {
