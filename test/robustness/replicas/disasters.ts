@@ -159,7 +159,9 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: StoreName) => 
     await run.progress(() => load.flags.length);
     const names = [...load.flags];
     const requireOlderWrites = acknowledgedSoFar(run);
-    // A write is applied just before its response arrives, and its time is rounded up.
+    // A write has the time at which the leader applies it, rounded up. A follower may have acknowledged it sooner. So wait
+    // until the leader has applied a later write.
+    assert.equal((await platform.leader!.call("PUT", "/flags/moment", "true")).status, 200);
     const moment = new Date(Date.now() + 1).toISOString();
     const hasNoOldFlag = async (replica: Replica): Promise<boolean> => {
       const { status, body } = await replica.call<object>("GET", "/flags");
