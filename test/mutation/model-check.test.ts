@@ -43,6 +43,7 @@ const UNSEEN: Readonly<Record<string, string>> = {
     "needs a new leader between two changes that are not applied yet: more events than a complete case can have",
   "f2-stuck-window": "violates no invariant: the group only stalls",
   "f3-stuck-probe": "violates no invariant: the group only stalls",
+  "a18-never-responds": "violates no invariant: the leader only misses an acknowledgement",
   "r12-commit-held-back": "violates no invariant: the read only takes longer",
   "r12-read-repeats-probe": "violates no invariant: the leader only sends more",
   "m5-no-auto-leave": "violates no invariant: the group only stays in the joint phase",
