@@ -127,6 +127,8 @@ test.skipIf(!canMakeHosts)(
 
     // A wrong delete.
     await web.expectDeposit(one, "a", 1);
+    // The deposit has the time at which the leader applies it, which can be after a follower's response.
+    for (const host of [one, two, three]) expect((await web.quorate(host, "get balances/ada")).stdout).toContain("1");
     const beforeDelete = new Date().toISOString();
     expect(await web.quorate(one, "del balances/ --prefix")).toMatchObject({ code: 0, stdout: "1\n" });
     // Before the next upload, a restore would succeed without the deposit, and only warn.
