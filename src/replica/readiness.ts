@@ -34,6 +34,8 @@ export const WARN_AFTER_MS = 5_000;
  */
 const WARN_AFTER_COPYING_MS = 20_000;
 
+const MEMBER_STOPPING = "the member is stopping";
+
 /** The state of a replica that knows no cluster. */
 export function waitingState(name: string, id: MemberId, reason: string): ReplicaState {
   return {
@@ -84,7 +86,13 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const mayServe = running?.cluster !== undefined && !holdsClients && !facts.isOver;
 
   const voter = votes ? member : undefined;
-  const problem = problemOf(facts, search, voter) ?? (hasFinishedJoining ? undefined : shortageReason(facts));
+  // A replica that is ready stays so while its learner stops, because it may go on as a spare. But it must not become ready
+  // then: if the learner has failed, a deploy would stop an old replica for a new one that is about to exit.
+  const isStopping = member !== undefined && running === undefined && last?.state.isReady !== true;
+  const problem =
+    problemOf(facts, search, voter) ??
+    (isStopping ? MEMBER_STOPPING : undefined) ??
+    (hasFinishedJoining ? undefined : shortageReason(facts));
   const reason = problem ?? copyingReason(hasFinishedJoining, holdsClients, voter);
   return {
     cluster,
@@ -137,7 +145,7 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   if (state.kind === "claiming" && (state.founding.kind !== "going back" || isOver))
     return foundingReason(state.founding.generation);
   if (state.kind === "opening" && state.isFounder) return foundingReason(cluster?.generation ?? 1);
-  if (voter !== undefined && voter.phase !== "running") return "the member is stopping";
+  if (voter !== undefined && voter.phase !== "running") return MEMBER_STOPPING;
   if (isOver) return claimFailure ?? endedReason(facts, search);
   if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(facts, search);

@@ -32,3 +32,12 @@ test("a spare that was ready stays ready when a later plan does not name it", ()
   const before = nextReadiness(undefined, ...given({ ...SPARE, ...planned({ settled: [SPARE_ID] }) }));
   expect(nextReadiness(before, ...given(SPARE)).state.isReady).toBe(true);
 });
+
+test("a learner that is stopping does not become ready, but stays ready", () => {
+  const standby = { ...learner, ...planned({ settled: [A] }) };
+  const stopping = given({ ...standby, member: { ...learner.member, phase: "stopped" } });
+  const joining = nextReadiness(undefined, ...given(learner));
+  expect(nextReadiness(joining, ...stopping).state).toMatchObject({ isReady: false, reason: "the member is stopping" });
+  const ready = nextReadiness(undefined, ...given(standby));
+  expect(nextReadiness(ready, ...stopping).state.isReady).toBe(true);
+});
