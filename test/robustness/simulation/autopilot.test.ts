@@ -82,6 +82,8 @@ test("a cluster of five without the autopilot adopts it member by member, and sh
     await ready();
     await put("a", server.name);
     if (server.name !== "d") continue;
+    // Only a leader with the autopilot can shed a voter, or release one that closes.
+    await world.settle(servers.at(-1)!.raftHost.transferLeadership([servers[0]!.id]));
     await close("d");
     await start(["d"]);
     await ready();

@@ -550,7 +550,9 @@ describe("a target", () => {
     await whole(rig, 5_000);
     await rig.put("a", "2");
     await closeAll(rig, 1_000);
-    expect(rig.replicas.failures).toEqual([expect.stringMatching(/BACKUP_INCOMPLETE.*belongs to cluster/)]);
+    // Once the leader has stopped, the other two may elect one more, which reports the same.
+    const errors = new Set(rig.replicas.failures.map((failure) => failure.slice(failure.indexOf(" "))));
+    expect([...errors]).toEqual([expect.stringMatching(/BACKUP_INCOMPLETE.*belongs to cluster/)]);
   });
 
   test("that names another founder of the same generation stops this one, and leaves its data", async () => {

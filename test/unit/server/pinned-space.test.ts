@@ -193,9 +193,11 @@ describe("a follower's snapshot", () => {
     await overwrite(world, client, VOLUME_BYTES);
     cluster.start(away);
     await world.runFor(10_000);
-    expect(raftHost.metrics().snapshotsSent).toBe(0);
+    // The leader's log begins after the follower's last entry, so only a snapshot can help the follower.
+    const needsSnapshot = () => cluster.server(away)!.raftHost.lastEntry.index + 1 < raftHost.metrics().firstIndex;
+    expect(needsSnapshot()).toBe(true);
     await reader.close();
-    expect(await world.until(() => raftHost.metrics().snapshotsSent === 1, 10_000)).toBe(true);
+    expect(await world.until(() => !needsSnapshot(), 10_000)).toBe(true);
   });
 });
 
