@@ -166,8 +166,8 @@ function lead(o: Options, state: State): void {
   if (decision.kind === "idle" || decision.kind === "wait") return;
   const voters = observation.members.filter(({ isLearner }) => !isLearner);
   const healthy = voters.filter(({ isCaughtUp, shutdown }) => isCaughtUp && shutdown === "no");
-  const removed = decision.kind === "change" ? decision.remove : [];
-  const displaced = removed.filter((member) => healthy.includes(member) && member.crashes === 0);
+  const removed = decision.kind === "change" ? decision.remove.map(({ id }) => id) : [];
+  const displaced = healthy.filter(({ id, crashes }) => removed.includes(id) && crashes === 0);
   if (o.zones === undefined && displaced.some(({ limp }) => limp === undefined)) {
     throw new Error("a healthy voter is removed");
   }

@@ -19,7 +19,7 @@ const unread = (id: string, what: string, edit: Edit, name: string, folder = "un
   edits: [edit],
   probe: { kind: "rule", file: `test/${folder}/unread-events.test.ts`, name },
 });
-const KV = sim(10, { ...PLAIN, faults: PARTED });
+const KV = sim(40, { ...PLAIN, faults: PARTED });
 const WATCHES = sim(8, { seconds: 20, workload: "watches", faults: ["kill", "partition", "compaction"] });
 
 /** Breaks a rule for the retries without a leader. */
