@@ -264,11 +264,18 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "ClientLockHost.#poll", find: "isRecent ?", replace: "true ?" }],
     probe: handover("is not used if the key was last confirmed long ago"),
   },
-  property("stm", "app-stm-twice", "overlapping reads of one key in an stm are sent twice", {
-    in: "Attempt.#read",
-    find: "this.#reading.get(name) ?? this.#startRead([name])",
-    replace: "this.#reads.has(name) ? undefined : this.#startRead([name])",
-  }),
+  {
+    id: "app-stm-twice",
+    what: "overlapping reads of one key in an stm are sent twice",
+    edits: [
+      {
+        in: "Attempt.#read",
+        find: "this.#reading.get(name) ?? this.#startRead([name])",
+        replace: "this.#reads.has(name) ? undefined : this.#startRead([name])",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/concurrency/stm.test.ts", name: "a second read of the key begins" },
+  },
   property("stm", "app-stm-snapshot", "a read of an stm does not wait for the revision of the first read", {
     in: "Attempt.#load",
     find: "while (this.#pinning !== undefined) await this.#pinning;",
