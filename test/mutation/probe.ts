@@ -58,6 +58,8 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
   if (probe.kind === "rule") return ruleProbe(probe.file, probe.name);
   if (probe.kind === "small") return smallProbe(probe.cases);
   if (probe.kind === "property") return propertyProbe(probe.name);
+  /** A crash that names no guarantee. A later seed may still name one. */
+  let crash: ProbeResult | undefined;
   for (const seed of probe.seeds) {
     const report = await (probe.kind === "churn"
       ? (await import("../robustness/simulation/churn/run.ts")).simulateChurn({ ...probe.options, seed })
@@ -69,13 +71,13 @@ async function runProbe(probe: Probe): Promise<ProbeResult> {
     // A member that stopped on a violated invariant names it. Any other stop is a crash.
     if (guarantee === "no member fails") {
       const found = guaranteeOf(message);
-      return found === undefined
-        ? { verdict: "crash", guarantee, message, seed }
-        : { verdict: "violation", guarantee: found.guarantee, message, seed };
+      if (found !== undefined) return { verdict: "violation", guarantee: found.guarantee, message, seed };
+      crash ??= { verdict: "crash", guarantee, message, seed };
+      continue;
     }
     return { verdict: guarantee === "" ? "crash" : "violation", guarantee, message, seed };
   }
-  return { verdict: "ok", guarantee: "", message: "", seed: 0 };
+  return crash ?? { verdict: "ok", guarantee: "", message: "", seed: 0 };
 }
 
 async function propertyProbe(name: PropertyName): Promise<ProbeResult> {
