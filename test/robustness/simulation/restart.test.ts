@@ -216,20 +216,23 @@ describe("a restart with the disks", () => {
     expect(await rig.get("b")).toBe("1");
   });
 
-  test("the sealed disks are still there for a recovery if the founder dies with its own", async () => {
-    const rig = await stopped(9, THREE);
-    for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
-    await rig.start(THREE);
-    await rig.until(() => rig.replicas.withRole("spare").length > 0, 1_000);
-    const founder = THREE.find((host) => rig.replicas.get(host).autopilot.member !== undefined)!;
-    rig.wipe(founder);
-    for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
-    const [survivor] = hostsOf(rig) as [string];
-    const recovery = await rig.world.settle(rig.replicas.get(survivor).autopilot.recover({}), 30_000);
-    expect(recovery).toMatchObject({ source: { kind: "replica" }, generation: 3 });
-    await rig.ready(5_000);
-    await expectAgreement(rig, "2");
-  });
+  test.each([9, 10, 11, 12, 13, 14])(
+    "the sealed disks are still there for a recovery if the founder dies with its own (seed %i)",
+    async (seed) => {
+      const rig = await stopped(seed, THREE);
+      for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
+      await rig.start(THREE);
+      await rig.until(() => rig.replicas.withRole("spare").length > 0, 1_000);
+      const founder = THREE.find((host) => rig.replicas.get(host).autopilot.member !== undefined)!;
+      rig.wipe(founder);
+      for (const backup of backupsOf(rig)) rig.world.backupTarget.objects.delete(nameOf(backup));
+      const [survivor] = hostsOf(rig) as [string];
+      const recovery = await rig.world.settle(rig.replicas.get(survivor).autopilot.recover({}), 30_000);
+      expect(recovery).toMatchObject({ source: { kind: "replica" }, generation: 3 });
+      await rig.ready(5_000);
+      await expectAgreement(rig, "2");
+    },
+  );
 
   test("and also if the founder dies while an empty learner waits for its snapshot", async () => {
     const rig = await stopped(13, ["a"]);

@@ -136,8 +136,8 @@ describe("the client of a node", () => {
     await finish();
   });
 
-  test("fails over at once from a remote voter that is removed", async () => {
-    const { world, cluster, router, leader, follower, admin } = await started(6);
+  test.each([6, 7, 8, 9])("fails over at once from a remote voter that is removed (seed %i)", async (seed) => {
+    const { world, cluster, router, leader, follower, admin } = await started(seed);
     await world.runFor(5_000);
     router.setCluster({ peerUrls: [peerUrl(follower)] });
     const finish = await startLoad(world, router.client());
