@@ -611,6 +611,7 @@ export class Server implements Service {
         peerClients.onMembersChanged();
         for (const changed of this.#memberListeners) changed();
       },
+      onRemoved: () => peerClients.onRemoved(),
       onFailure: (error) => {
         for (const failed of this.#failureListeners) failed(error);
       },

@@ -56,11 +56,18 @@ export class PeerClients {
     }
   }
 
-  /** A removed member never learns the outcome of its last proposals, so its clients must fail over now. */
   onMembersChanged(): void {
+    if (!this.#isVoter) this.onRemoved();
+  }
+
+  /**
+   * A removed member never learns the outcome of its last proposals, so its clients must fail over now. It may only hear
+   * of its removal from a peer, and then still lists itself as a voter.
+   */
+  onRemoved(): void {
     const sessions = this.#sessions;
     // The caller that removed this member gets its response first.
-    if (sessions !== undefined && !this.#isVoter) this.#service.clock.defer(() => sessions.disconnect(NOT_A_VOTER));
+    if (sessions !== undefined) this.#service.clock.defer(() => sessions.disconnect(NOT_A_VOTER));
   }
 
   async close(): Promise<void> {

@@ -136,7 +136,9 @@ describe("the client of a node", () => {
     await finish();
   });
 
-  test.each([6, 7, 8, 9])("fails over at once from a remote voter that is removed (seed %i)", async (seed) => {
+  // With some seeds the voter applies its removal. With others, it only learns of it from a peer.
+  const seeds = Array.from({ length: 10 }, (_, i) => 6 + i);
+  test.each(seeds)("fails over at once from a remote voter that is removed (seed %i)", async (seed) => {
     const { world, cluster, router, leader, follower, admin } = await started(seed);
     await world.runFor(5_000);
     router.setCluster({ peerUrls: [peerUrl(follower)] });
