@@ -145,7 +145,7 @@ function problemOf(facts: ReplicaFacts, search: Search, voter: RunningMember | u
   if (state.kind === "claiming" && (state.founding.kind !== "going back" || isOver))
     return foundingReason(state.founding.generation);
   if (state.kind === "opening" && state.isFounder) return foundingReason(cluster?.generation ?? 1);
-  if (voter !== undefined && voter.phase !== "running") return MEMBER_STOPPING;
+  if (state.kind === "stopping" || (voter !== undefined && voter.phase !== "running")) return MEMBER_STOPPING;
   if (isOver) return claimFailure ?? endedReason(facts, search);
   if (member?.cluster !== undefined && member.waitReason !== undefined) return member.waitReason;
   if ((voter ?? view)?.leader === undefined) return claimFailure ?? leaderlessReason(facts, search);

@@ -1,6 +1,8 @@
 import { expect, test } from "vitest";
+import { StoreError } from "../../../src/base/errors.ts";
 import type { Input } from "../../../src/replica/facts.ts";
 import { nextReadiness } from "../../../src/replica/readiness.ts";
+import { failed } from "../../../src/replica/shutdown.ts";
 import type { Role } from "../../../src/replica/status.ts";
 import { A, ALONE, B, C, called, given, member, planned, SPARE, SPARE_ID, WAITING } from "./examples.ts";
 
@@ -31,6 +33,12 @@ test.each<
 test("a spare that was ready stays ready when a later plan does not name it", () => {
   const before = nextReadiness(undefined, ...given({ ...SPARE, ...planned({ settled: [SPARE_ID] }) }));
   expect(nextReadiness(before, ...given(SPARE)).state.isReady).toBe(true);
+});
+
+test("a spare that has failed is not ready while it stops", () => {
+  const state = failed(SPARE.state, new StoreError("DISK_FAILED"));
+  const stopping = given({ ...SPARE, ...planned({ settled: [SPARE_ID] }), state });
+  expect(nextReadiness(undefined, ...stopping).state.isReady).toBe(false);
 });
 
 test("a learner that is stopping does not become ready, but stays ready", () => {
