@@ -517,8 +517,8 @@ export class Driver {
       return;
     }
     this.#checkSlowDisk(now);
-    // Deadlines are seconds away, so it is enough to check them at some of the ticks. The last timer may have been later
-    // than this one, which must not skip a check.
+    // Deadlines are seconds away, so it is enough to check them at some of the ticks. The last timer may have been a little
+    // later than this one.
     if (now - this.#deadlinesCheckedAt >= DEADLINE_CHECK_MS - tickMs / 2) {
       this.#deadlinesCheckedAt = now;
       proposals.expire(now);
@@ -526,7 +526,9 @@ export class Driver {
     }
     if (proposals.parkedCount > 0 && this.soft.leader !== undefined) this.#retryParked();
     this.pump("updates");
-    if (!this.#stopped) this.#sleep(this.#ticksUntilDue);
+    // If this tick has skipped the check, a whole interval of sleep would make the next one late.
+    const checkInMs = this.#isBusy ? this.#deadlinesCheckedAt + DEADLINE_CHECK_MS - now : Infinity;
+    if (!this.#stopped) this.#sleep(Math.min(this.#ticksUntilDue, Math.ceil(checkInMs / tickMs)));
   }
 
   #retryParked(): void {

@@ -442,7 +442,7 @@ describe("a driver that sleeps", () => {
     });
   });
 
-  test("checks the deadlines 100 ms after a timer that was late", async () => {
+  test.each([3, 16])("checks the deadlines 100 ms after a timer that was late (pause of %d ms)", async (pauseMs) => {
     const member = await RaftHostFixture.open(3);
     const { clock } = member.world;
     member.driver.start();
@@ -450,7 +450,7 @@ describe("a driver that sleeps", () => {
     const read = member.reads.wait(deadline).catch(() => clock.now());
     await member.world.runFor(119);
     member.world.host("n1").pause();
-    await member.world.runFor(3);
+    await member.world.runFor(pauseMs);
     member.world.host("n1").resume();
     expect(await member.world.settle(read)).toBeLessThanOrEqual(deadline + 100);
   });
