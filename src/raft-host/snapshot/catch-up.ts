@@ -75,6 +75,7 @@ export class CatchUp {
       isTooMuchPinned: () => options.pinned.isOverLimit,
       checkpoint: options.checkpoint,
       confOf: async (snapshot) => decodeConf(await snapshot.read(CONF_KEY)),
+      matchOf: (to) => raft.status().progress.find(({ id }) => id === to)?.match ?? 0,
       done: (to, session, status) => {
         if (isOver()) return;
         raft.snapshotSent(to, session, status);

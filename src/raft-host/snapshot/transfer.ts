@@ -57,6 +57,8 @@ export interface SenderHost {
   readonly checkpoint: () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
   /** The configuration at the index of this state. It may be older than the current configuration (N1, B35). */
   readonly confOf: (state: StateSnapshot) => Promise<ConfState>;
+  /** The follower's match index. 0 if this member no longer leads. */
+  readonly matchOf: (to: MemberId) => number;
   readonly done: (to: MemberId, session: number, status: "ok" | "failed" | "aborted") => void;
 }
 
@@ -242,7 +244,8 @@ export class SnapshotSender {
       sent += 1;
       // The last acknowledgement means that the state is on the receiver's disk, and that its Raft core knows of it.
       while (acknowledged < sent && finished === undefined && !sending.isAborted) await progress();
-      if (sending.isAborted) return "aborted";
+      // The follower's Raft response takes another connection. If it comes first, the core aborts a delivered snapshot.
+      if (sending.isAborted) return this.#host.matchOf(to) >= index ? "ok" : "aborted";
       return acknowledged >= sent ? "ok" : "failed";
     } finally {
       connection.close("done");

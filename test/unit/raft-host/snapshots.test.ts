@@ -68,6 +68,7 @@ async function rig(
   let stream = new Stream(world);
   const ends: string[] = [];
   const forms: string[] = [];
+  const follower = { match: 0 };
   const sender = new SnapshotSender(
     {
       openStream: async () => {
@@ -95,10 +96,11 @@ async function rig(
       isTooMuchPinned: () => false,
       checkpoint: () => [],
       confOf: async () => ({ ...conf, voters: [A, B] }),
+      matchOf: () => follower.match,
       done: (_to, session, status) => ends.push(`${session} ${status}`),
     },
   );
-  return { world, sender, reception, disk: receiving.disk, ends, forms, warnings, stream: () => stream };
+  return { world, sender, reception, disk: receiving.disk, ends, forms, follower, warnings, stream: () => stream };
 }
 
 test("a silent sender is abandoned, and the next one is accepted", async () => {
@@ -113,6 +115,20 @@ test("a silent sender is abandoned, and the next one is accepted", async () => {
   gone = false;
   sender.start(B, 2);
   expect(await world.until(() => ends.includes("2 ok"), 5_000)).toBe(true);
+});
+
+test.each([
+  [true, "ok", 1],
+  [false, "aborted", 0],
+])("an abort overtakes the last response (the follower has installed the snapshot: %s)", async (has, status, sent) => {
+  const { world, sender, ends, follower } = await rig(async (_from, _message, state) => {
+    follower.match = has ? 50 : 49;
+    sender.abort(B, 1);
+    await state.close();
+  });
+  sender.start(B, 1);
+  expect(await world.until(() => ends.length > 0, 5_000)).toBe(true);
+  expect([ends, sender.sent]).toEqual([[`1 ${status}`], sent]);
 });
 
 test("a follower gets whole blocks of revisions", async () => {
