@@ -3,10 +3,12 @@
 import { useRef } from "preact/hooks";
 import { encodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
+import { formatId, type LeaseId } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
 import type { RequestOptions } from "../client/kv.ts";
 import { lockStatus } from "../concurrency/lock-status.ts";
 import { READERS } from "../lock-queue/sharing.ts";
+import { endsWithLease, SLASH } from "../protocol/lock-keys.ts";
 import type { LeaseDetails } from "../protocol/responses.ts";
 import { useQueryParam } from "./location.ts";
 import { useRevisionSamples } from "./revision-picker.tsx";
@@ -48,9 +50,6 @@ interface Queue {
   readonly count: number;
 }
 
-/** Each session waits in a queue with its own key. The key ends in the id of the session's lease. */
-const suffix = (lease: bigint): string => `/${BigInt.asUintN(64, lease).toString(16)}`;
-
 /** A user may see its own key in a queue without permission to read the whole queue. */
 function ignorePermissionDenied(error: unknown): undefined {
   if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
@@ -79,11 +78,11 @@ async function heldSince(client: Client, name: Uint8Array, fencingToken: number,
 }
 
 /** The prefix of the queue in which this key of a lease waits. `undefined` for other keys. */
-function queueOf(lease: bigint, key: Uint8Array | undefined): Uint8Array | undefined {
-  const end = suffix(lease);
+function queueOf(lease: LeaseId, key: Uint8Array | undefined): Uint8Array | undefined {
+  if (key === undefined || !endsWithLease({ key, lease })) return undefined;
+  const slashAt = key.lastIndexOf(SLASH);
   // A lock has a name.
-  if (key === undefined || key.length <= end.length || !toAddress(key).endsWith(end)) return undefined;
-  return key.subarray(0, key.length - end.length + 1);
+  return slashAt > 0 ? key.subarray(0, slashAt + 1) : undefined;
 }
 
 /**
@@ -92,7 +91,7 @@ function queueOf(lease: bigint, key: Uint8Array | undefined): Uint8Array | undef
  */
 async function findQueues(client: Client, leases: readonly LeaseDetails[], options: RequestOptions) {
   const names = new Map<string, Uint8Array>();
-  const add = (lease: bigint, key: Uint8Array | undefined): void => {
+  const add = (lease: LeaseId, key: Uint8Array | undefined): void => {
     const name = queueOf(lease, key);
     if (name !== undefined) names.set(toAddress(name), name);
   };
@@ -150,7 +149,7 @@ async function read(
         contenders: contenders.map(({ kv: { key, value, lease } }) => {
           const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
           return {
-            label: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${suffix(lease).slice(1)}`,
+            label: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${formatId(lease)}`,
             ttl,
             grantedTtl,
           };

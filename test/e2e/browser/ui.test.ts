@@ -9,6 +9,7 @@ import axe from "axe-core";
 import type { BrowserContextOptions, Page } from "playwright-core";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8, get32 } from "../../../src/base/bytes.ts";
+import { leaseId } from "../../../src/base/ids.ts";
 import {
   acquireLock,
   acquireSemaphore,
@@ -607,6 +608,19 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect(await page.evaluate(socket)).toBe("refused");
     const port = new URL(node.clientUrl!).port;
     expect((await page.goto(`http://stranger.example:${port}/ui/`))?.status()).toBe(403);
+  });
+
+  test("shows a lock whatever form its key gives to the id of its lease", async () => {
+    const { node, client } = await member();
+    const keys = [
+      ["signed/-1a", -26n],
+      ["unsigned/ffffffffffffffe5", -27n],
+      ["decimal/28", 28n],
+    ] as const;
+    for (const [key, id] of keys)
+      await client.put(key, "", { lease: (await client.lease.grant(600, { id: leaseId(id) })).id });
+    const page = await open(node, "locks");
+    for (const name of [/^decimal/, /^signed/, /^unsigned/]) await page.getByRole("heading", { name }).waitFor();
   });
 
   test("a filter by prefix finds the locks that do not fit on the page", async () => {
