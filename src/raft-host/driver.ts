@@ -517,8 +517,8 @@ export class Driver {
       return;
     }
     this.#checkSlowDisk(now);
-    // Deadlines are seconds away, so it is enough to check them at some of the ticks. The last timer may have been a little
-    // later than this one.
+    // Deadlines are seconds away, so it is enough to check them at some of the ticks. Allow half a tick, because the last
+    // check may have run late.
     if (now - this.#deadlinesCheckedAt >= DEADLINE_CHECK_MS - tickMs / 2) {
       this.#deadlinesCheckedAt = now;
       proposals.expire(now);

@@ -86,8 +86,8 @@ export function nextReadiness(before: Readiness | undefined, facts: ReplicaFacts
   const mayServe = running?.cluster !== undefined && !holdsClients && !facts.isOver;
 
   const voter = votes ? member : undefined;
-  // A replica that is ready stays so while its learner stops, because it may go on as a spare. But it must not become ready
-  // then: if the learner has failed, a deploy would stop an old replica for a new one that is about to exit.
+  // A replica that is ready stays so while only its learner stops, because it may go on as a spare. But it must not become
+  // ready then: if the learner has failed, a deploy would stop an old replica for a new one that is about to exit.
   const isStopping = member !== undefined && running === undefined && last?.state.isReady !== true;
   const problem =
     problemOf(facts, search, voter) ??

@@ -244,7 +244,8 @@ export class SnapshotSender {
       sent += 1;
       // The last acknowledgement means that the state is on the receiver's disk, and that its Raft core knows of it.
       while (acknowledged < sent && finished === undefined && !sending.isAborted) await progress();
-      // The follower's Raft response takes another connection. If it comes first, the core aborts a delivered snapshot.
+      // The follower's Raft response takes another connection. If it comes first, the core aborts the stream although the
+      // follower has the snapshot.
       if (sending.isAborted) return this.#host.matchOf(to) >= index ? "ok" : "aborted";
       return acknowledged >= sent ? "ok" : "failed";
     } finally {

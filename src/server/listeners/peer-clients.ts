@@ -57,14 +57,19 @@ export class PeerClients {
   }
 
   onMembersChanged(): void {
-    if (!this.#isVoter) this.onRemoved();
+    if (!this.#isVoter) this.#disconnect();
   }
 
   /**
-   * A removed member never learns the outcome of its last proposals, so its clients must fail over now. It may only hear
-   * of its removal from a peer, and then still lists itself as a voter.
+   * A member that learns of its removal from a peer still lists itself as a voter. So a client can connect again, for
+   * example for a snapshot. Its other calls then fail at once.
    */
   onRemoved(): void {
+    this.#disconnect();
+  }
+
+  /** A removed member never learns the outcome of its last proposals, so its clients must fail over now. */
+  #disconnect(): void {
     const sessions = this.#sessions;
     // The caller that removed this member gets its response first.
     if (sessions !== undefined) this.#service.clock.defer(() => sessions.disconnect(NOT_A_VOTER));
