@@ -299,6 +299,12 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: ROUTER, name: "fails over at once" },
   },
   {
+    id: "route-stays-unapplied",
+    what: "calls wait on the peer port of a member that has learned of its removal from a peer",
+    edits: [{ in: "PeerClients.onRemoved", find: "this.#disconnect();", replace: "" }],
+    probe: { kind: "rule", file: ROUTER, name: "fails over at once" },
+  },
+  {
     id: "route-no-budget",
     what: "clients on the peer port have no memory budget",
     edits: [{ in: "PeerClients.accept", find: "connection.useBudget?.(budget);", replace: "" }],

@@ -136,8 +136,8 @@ describe("the client of a node", () => {
     await finish();
   });
 
-  // With some seeds the voter applies its removal. With others, it only learns of it from a peer.
-  const seeds = Array.from({ length: 10 }, (_, i) => 6 + i);
+  // With some seeds the voter applies its removal first. With others, it learns of it from a peer.
+  const seeds = Array.from({ length: 20 }, (_, i) => 6 + i);
   test.each(seeds)("fails over at once from a remote voter that is removed (seed %i)", async (seed) => {
     const { world, cluster, router, leader, follower, admin } = await started(seed);
     await world.runFor(5_000);
