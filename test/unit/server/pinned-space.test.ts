@@ -198,6 +198,7 @@ describe("a follower's snapshot", () => {
     expect(needsSnapshot()).toBe(true);
     await reader.close();
     expect(await world.until(() => !needsSnapshot(), 10_000)).toBe(true);
+    expect(await world.until(() => raftHost.metrics().snapshotsSent === 1, 1_000)).toBe(true);
   });
 });
 
