@@ -102,8 +102,10 @@ function startCheck(title: string, args: readonly string[], priority?: number): 
   };
 }
 
+/** The title and the arguments of a check that is a script of package.json. */
+const npm = (run: string) => [`npm run ${run}`, [process.env.npm_execpath!, "run", ...run.split(" ")]] as const;
+
 async function mutantsAndSoakTests(): Promise<void> {
-  const npm = (run: string) => [`npm run ${run}`, [process.env.npm_execpath!, "run", ...run.split(" ")]] as const;
   // The replicas leave about half of two cores idle, but must get a core at once. So the mutants run at the lowest priority.
   const finishMutants = startCheck(...npm("test:mutation"), constants.priority.PRIORITY_LOW);
   await check(...npm("test:replicas"));
@@ -181,9 +183,7 @@ function nameSlowest({ testResults }: Report): void {
 
 if (!isRest) {
   await check("lint", ["node_modules/@biomejs/biome/bin/biome", "check"]);
-  await check("types", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.json"]);
-  // Stricter: every export of the library shows its type.
-  await check("types of the build", ["node_modules/ts7/bin/tsc", "-p", "tsconfig.build.json", "--noEmit"]);
+  await check(...npm("typecheck"));
 }
 if (isAll) {
   // In parallel, because each uses only one core.
