@@ -189,7 +189,7 @@ describe("the key of a lock", () => {
     const [theirs, ours] = [await hold(from, "locks/a", 1n), await hold(to, "locks/a", 2n)];
     await from.put("data", "1");
     await to.put("extra", "1", { ttl: HOUR });
-    expect((await start("replace")).counts).toEqual({ copied: 1, deleted: 1, skipped: 0, leftOut: 2 });
+    expect((await start("replace")).counts).toEqual({ copied: 1, deleted: 1, kept: 0, skipped: 0, leftOut: 2 });
     expect([await copyOf(theirs), await copyOf("extra")]).toEqual([undefined, undefined]);
     expect(await copyOf(ours)).toMatchObject({ lease: 2n, version: 1 });
   });
@@ -324,13 +324,50 @@ describe("a copy of some keys", () => {
     await hold(to, "locks/a", 2n);
     await to.put("leased", "live", { ttl: HOUR });
     for (const key of ["newer", "wrong"]) await to.put(key, "live");
-    const { counts, stop } = await start("once");
+    const { counts, stop } = await start("overwrite");
     await stop();
-    expect(counts).toEqual({ copied: 3, deleted: 0, skipped: 1, leftOut: 2 });
+    expect(counts).toEqual({ copied: 3, deleted: 0, kept: 0, skipped: 1, leftOut: 2 });
     expect((await to.get("", { prefix: true })).kvs.map((kv) => `${kv.keyText()} ${kv.text()}`)).toEqual([
       ...["deleted restored", "leased live", "locks/a/2 held", "newer live", "ttl restored", "wrong restored"],
     ]);
     expect((await ttlOf("ttl")) / HOUR).toBeCloseTo(1, 1);
+  });
+
+  test("creates only the missing keys, and counts the others that differ", async () => {
+    const { from, to, start } = await setUp();
+    for (const key of ["deleted", "same", "changed"]) await from.put(key, "100");
+    await to.put("same", "100");
+    await to.put("changed", "250");
+    expect((await start("once")).counts).toEqual({ copied: 1, deleted: 0, kept: 1, skipped: 0, leftOut: 0 });
+    expect([await to.getText("deleted"), await to.getText("changed")]).toEqual(["100", "250"]);
+  });
+
+  test.for([
+    { mode: "once", options: {} },
+    { mode: "overwrite", options: { ttl: HOUR } },
+  ] as const)("with $mode, keeps a key that is created after the mirror has read it", async ({ mode, options }) => {
+    const { from, to, start } = await setUp();
+    await from.put("a", "restored", options);
+    let put: Promise<unknown> | undefined;
+    // The mirror shares this client, so its write comes after this one.
+    const { counts } = await start(mode, () => void (put ??= to.put("a", "live")));
+    await put;
+    expect(counts).toMatchObject({ copied: 0, kept: 1 });
+    expect(await to.getText("a")).toBe("live");
+  });
+
+  test("writes a value that is too large for a transaction only if it may overwrite", async () => {
+    const { from, to, start } = await setUp({ maxRequestBytes: 10_000 });
+    let value = "x".repeat(10_000);
+    while ((await to.put("a", value).catch(() => undefined)) === undefined) value = value.slice(1);
+    await to.delete("a");
+    await Promise.all([from.put("a", value), from.put("b", "small")]);
+    await expect((await start("once")).ended).resolves.toMatchObject({
+      message: expect.stringMatching(/not copied.*: "a"\. .*--overwrite/),
+    });
+    expect([await to.getText("a"), await to.getText("b")]).toEqual([undefined, "small"]);
+    expect((await start("overwrite")).counts).toMatchObject({ copied: 1 });
+    expect(await to.getText("a")).toBe(value);
   });
 
   test("gives each key the TTL of its value, while keys are overwritten, renewed and expire", async () => {
@@ -413,7 +450,7 @@ describe("a copy of some keys", () => {
     const { from, to, start, copyOf } = await setUp();
     await from.put("plan", "trial", { ttl: HOUR });
     await to.put("plan", "paid");
-    expect((await start("once")).counts).toMatchObject({ copied: 0, skipped: 1 });
+    expect((await start("overwrite")).counts).toMatchObject({ copied: 0, skipped: 1 });
     expect((await copyOf("plan"))!.text()).toBe("paid");
   });
 
@@ -422,7 +459,7 @@ describe("a copy of some keys", () => {
     await from.put("a", "restored");
     let put: Promise<unknown> | undefined;
     // The mirror shares this client, so its write comes after this one.
-    await start("once", () => void (put ??= to.put("a", "live", { ttl: HOUR })));
+    await start("overwrite", () => void (put ??= to.put("a", "live", { ttl: HOUR })));
     await put;
     expect((await copyOf("a"))!.text()).toBe("live");
   });
@@ -547,7 +584,7 @@ describe("the marker", () => {
     const [one, two, to] = [(await openNode()).client(), (await openNode()).client(), await memberWithAnn()];
     await Promise.all([one.put("shop/1", "first"), two.put("shop/1", "second")]);
     await run(one, to.root).copied;
-    expect(await run(two, to.ann, { mode: "once" }).copied).toMatchObject({ copied: 1 });
+    expect(await run(two, to.ann, { mode: "overwrite" }).copied).toMatchObject({ copied: 1 });
     await until(() => to.root.getText("shop/1")).toBe("first");
   });
 
@@ -561,7 +598,7 @@ describe("the marker", () => {
     await mark(to, "quorate/mirrorb/", "b/quorate/mirror");
     await from.put("docs/quorate/mirror", "");
     await from.put("quorate/mirrors", "1", { ttl: HOUR });
-    expect((await start("empty")).counts).toEqual({ copied: 2, deleted: 0, skipped: 0, leftOut: 0 });
+    expect((await start("empty")).counts).toEqual({ copied: 2, deleted: 0, kept: 0, skipped: 0, leftOut: 0 });
     await mark(from, "quorate/mirrorc/");
     await from.put("b/quorate/mirror", "data");
     await from.delete("b/quorate/mirror");

@@ -3,14 +3,34 @@ import { Option } from "commander";
 import { decodeUtf8 } from "../../base/bytes.ts";
 import { EXIT, SilentExit, textOf } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
+import type { MirrorOptions, SyncCounts } from "../mirror/mirror.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
 
 interface MirrorFlags extends TwoClusters {
   readonly replace?: boolean;
   readonly once?: boolean;
+  readonly overwrite?: boolean;
 }
 
-const NOT_EXTENDED = "So if --from has renewed the lease of a key, its copy in --to may expire earlier";
+const INCOMPLETE = "The copy is incomplete until the mirror has caught up";
+const INTERRUPTED = "The copy is incomplete, because the mirror has not yet copied all keys";
+const UNCONFIRMED =
+  "So the copy is incomplete if --from had later writes. And if --from has renewed the lease of a key, its copy in --to may expire earlier";
+
+function modeOf({ once, overwrite, replace }: MirrorFlags): MirrorOptions["mode"] {
+  if (overwrite === true) return "overwrite";
+  if (once === true) return "once";
+  return replace === true ? "replace" : "empty";
+}
+
+function summaryOf({ copied, deleted, kept, skipped, leftOut }: SyncCounts, mode: MirrorOptions["mode"]): string {
+  const locks = `left out ${leftOut} of locks and elections`;
+  if (mode === "overwrite") return `copied ${copied} keys, skipped ${skipped + kept} with a lease, ${locks}`;
+  if (mode !== "once")
+    return `copied ${copied} keys, deleted ${deleted}, ${locks}. Now replicating each change, until Ctrl-C`;
+  const differing = kept === 0 ? "" : `\n${kept} other keys differ, and keep their values. --overwrite replaces them`;
+  return `copied ${copied} keys, skipped ${skipped} with a lease, ${locks}${differing}`;
+}
 
 function markerWarning(key: string, prefix: string): string {
   const cause = `the user of --to may not read and write the key ${JSON.stringify(`quorate/mirror${prefix}`)}`;
@@ -24,10 +44,12 @@ export function registerMirror(program: QuorateCommand): void {
   );
   addClusterFlags(command)
     .option("--replace", "overwrite the keys in --to, and delete those that --from does not have")
+    .addOption(new Option("--once", "create only the keys that --to lacks, and end").conflicts("replace"))
     .addOption(
-      new Option("--once", "copy once and end: delete nothing, and skip each key that has a lease in --to").conflicts(
-        "replace",
-      ),
+      new Option(
+        "--overwrite",
+        "like --once, but also replace the keys that differ, unless they have a lease; deletes nothing",
+      ).conflicts("replace"),
     )
     .addHelpText(
       "after",
@@ -42,38 +64,39 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
       "$ quorate mirror --from 127.0.0.1:7500 --to 127.0.0.1:7400 --once",
     )
     .run(async (globals, flags: MirrorFlags) => {
-      const { mirror } = await import("../mirror/mirror.ts");
-      const mode = flags.once === true ? "once" : flags.replace === true ? "replace" : "empty";
+      const { isSingleCopy, mirror } = await import("../mirror/mirror.ts");
+      const mode = modeOf(flags);
       let lastError = "";
+      let hasCopied = false;
       let hasWarned = false;
       await withClusters(globals, flags, async (from, to, pairs, bar) => {
         try {
           await mirror(from, to, {
             ...pairs,
             mode,
-            onCopied({ copied, deleted, skipped, leftOut }) {
+            onCopied(counts) {
               bar.end();
-              const others = mode === "once" ? `skipped ${skipped} with a lease` : `deleted ${deleted}`;
-              const next = mode === "once" ? "" : ". Now replicating each change, until Ctrl-C";
-              process.stdout.write(
-                `copied ${copied} keys, ${others}, left out ${leftOut} of locks and elections${next}\n`,
-              );
+              hasCopied = true;
+              process.stdout.write(`${summaryOf(counts, mode)}\n`);
             },
             onMarkerInside(key) {
               if (!hasWarned) process.stderr.write(`warning: ${markerWarning(decodeUtf8(key), flags.prefix ?? "")}\n`);
               hasWarned = true;
             },
             onRetry(why) {
-              if (why !== lastError) process.stderr.write(`retrying: ${why}\n`);
+              if (why !== lastError) process.stderr.write(`retrying: ${why}. ${INCOMPLETE}\n`);
               lastError = why;
             },
           });
         } catch (error) {
-          if (mode === "once" || !pairs.call.signal.aborted) throw error;
+          if (isSingleCopy(mode) || !pairs.call.signal.aborted) throw error;
           // After Ctrl-C, any other error would be reported as "interrupted".
-          process.stderr.write(`Error: ${textOf(error)}. ${NOT_EXTENDED}\n`);
+          process.stderr.write(`Error: ${textOf(error)}. ${UNCONFIRMED}\n`);
           throw new SilentExit(EXIT.error);
+        } finally {
+          if (!hasCopied && pairs.call.signal.aborted) process.stderr.write(`${INTERRUPTED}\n`);
         }
+        if (!hasCopied) throw new SilentExit(EXIT.interrupted);
       });
     });
 }

@@ -6,6 +6,7 @@ import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promi
 import { decodeUtf8, equalBytes, unshared } from "../../base/bytes.ts";
 import { type ErrorCode, StoreError } from "../../base/errors.ts";
 import { NO_LEASE } from "../../base/ids.ts";
+import { quoted } from "../../base/printable.ts";
 import type { Client } from "../../client/client.ts";
 import type { WatchEvent } from "../../client/watch.ts";
 import { isRetryable } from "../../concurrency/call-context.ts";
@@ -18,22 +19,25 @@ import { isMarker, markerKeysOf } from "./marker.ts";
 import { RETRY_DELAY_MS, withRetry } from "./retry.ts";
 import { type Change, MAX_BATCH_BYTES, MAX_BATCH_CHANGES, MirrorWriter, type WriterOptions } from "./writer.ts";
 
-export interface MirrorOptions extends Omit<WriterOptions, "skipsLeased"> {
+export interface MirrorOptions extends Omit<WriterOptions, "skipsLeased" | "skipsExisting"> {
   /**
    * "empty" refuses a destination that has keys. "replace" overwrites them, and deletes those that the source does not
-   * have. "once" ends after the first copy, deletes nothing, and skips each key that has a lease in the destination.
+   * have. "once" creates only the missing keys, and ends. "overwrite" is like "once", but also replaces the keys that
+   * differ, unless they have a lease in either cluster.
    */
-  readonly mode: "empty" | "replace" | "once";
+  readonly mode: "empty" | "replace" | "once" | "overwrite";
   /** Called after each full sync. */
   readonly onCopied: (counts: SyncCounts) => void;
 }
 
 /** What a full sync has done with the keys. */
 export interface SyncCounts {
-  /** They have the source's value now, or had it already. */
+  /** They have the source's value now. A mirror that goes on also counts those that had it already. */
   copied: number;
   deleted: number;
-  /** With "once": the destination has them, and they have a lease in either cluster. */
+  /** The destination keeps its own value: with "once" if that differs, and in both single copies if it has just been written. */
+  kept: number;
+  /** In a single copy: the destination has them, and they have a lease in either cluster. */
   skipped: number;
   /** They are in the queue of a lock or an election, in either cluster. */
   leftOut: number;
@@ -41,15 +45,20 @@ export interface SyncCounts {
 
 /** How many keys are read again in one step. */
 const READ_BATCH = 100;
-/** How often "once" reads a key whose lease is gone before the mirror has its TTL. */
+/** How often a single copy reads a key whose lease is gone before the mirror has its TTL. */
 const READ_ATTEMPTS = 100;
 /** A new full sync gets past these errors. On etcd, the lease for a copy may expire before its put arrives. */
 const NEEDS_SYNC: readonly ErrorCode[] = ["COMPACTED", "SESSION_LOST", "LEASE_NOT_FOUND"];
+/** How often an idle mirror checks that the source responds. Its watch would wait for a lost source in silence. */
+const PROBE_INTERVAL_MS = 2_000;
 const SHORT_HISTORY =
   "--from has again compacted changes before the mirror could read them, so the copy may take longer than the history lasts. " +
   "Set a longer autoCompactionRetention (--auto-compaction-retention) on each member of --from";
 
-/** Runs until it is interrupted, or until an error that is not retryable. With the mode "once", ends after the copy. */
+/** Whether the mirror ends after its first copy, and deletes nothing. */
+export const isSingleCopy = (mode: MirrorOptions["mode"]): boolean => mode === "once" || mode === "overwrite";
+
+/** Runs until it is interrupted, or until an error that is not retryable. A single copy ends by itself. */
 export async function mirror(from: Client, to: Client, options: MirrorOptions): Promise<void> {
   const { prefix, call, mode, onCopied, onRetry } = options;
   // This first call is not retried, so that a wrong address is an error.
@@ -57,14 +66,16 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
   if (mode === "empty" && count > 0 && (await hasData(to, options))) {
     fail(
       "error",
-      "--to already holds keys. With --once they are overwritten. With --replace they are also deleted if --from does not have them",
+      "--to already holds keys. --once adds only the missing ones. --replace overwrites them, and deletes those that --from does not have",
     );
   }
   const expiries = new Expiries(from);
+  const isOnce = isSingleCopy(mode);
+  const skips = { skipsLeased: isOnce, skipsExisting: mode === "once" };
   let compactions = 0;
   for (;;) {
     try {
-      await using writer = await MirrorWriter.open(to, expiries, { ...options, skipsLeased: mode === "once" });
+      await using writer = await MirrorWriter.open(to, expiries, { ...options, ...skips });
       // Mirroring a cluster to itself would copy the mirror's own writes forever. Two clusters may have the same id, and
       // the source's user may not be allowed to read the marker. So look for the marker's lease.
       const { ttl } = await from.lease.timeToLive(writer.lease, call);
@@ -72,10 +83,11 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
       const { header } = await from.get(markerKeysOf(prefix).inside, call);
       const replication = new Replication(from, writer, expiries, options);
       onCopied(await replication.sync(new Pairs(from, to, options)));
-      if (mode === "once") return;
+      if (writer.tooLarge.length > 0) failAtLargeValues(writer.tooLarge);
+      if (isOnce) return;
       await replication.follow(header.revision + 1);
     } catch (error) {
-      if (call.signal.aborted && mode === "once") throw error;
+      if (call.signal.aborted && isOnce) throw error;
       if (call.signal.aborted) break;
       const isMissed = StoreError.is(error) && NEEDS_SYNC.includes(error.code);
       if (!isMissed && !isRetryable(error, to)) throw error;
@@ -98,10 +110,22 @@ async function extendRenewed(from: Client, to: Client, expiries: Expiries, inter
     // The user wants the command to end.
     onRetry: (why) => fail("error", why),
   };
+  // A source that is gone may have acknowledged writes that the mirror has never seen.
+  await probe(from, options);
   const renewed = await expiries.renewed(options);
   if (renewed.length === 0) return;
   await using writer = await MirrorWriter.open(to, expiries, { ...options, skipsLeased: false });
   await new Replication(from, writer, expiries, options).extend(renewed);
+}
+
+/** Reports a source that does not respond, or has no quorum. */
+async function probe(from: Client, { prefix, call, onRetry }: MirrorOptions): Promise<void> {
+  try {
+    await from.get(markerKeysOf(prefix).inside, call);
+  } catch (error) {
+    if (call.signal.aborted || !isRetryable(error, from)) throw error;
+    onRetry(textOf(error));
+  }
 }
 
 /** Decides which changes a writer gets. */
@@ -120,8 +144,9 @@ class Replication {
 
   /** Writes each key that differs. */
   async sync(pairs: Pairs): Promise<SyncCounts> {
-    const isOnce = this.#options.mode === "once";
-    const counts = { copied: 0, deleted: 0, skipped: 0, leftOut: 0 };
+    const { mode } = this.#options;
+    const isOnce = isSingleCopy(mode);
+    const counts = { copied: 0, deleted: 0, kept: 0, skipped: 0, leftOut: 0 };
     let leased = { keys: [] as Uint8Array[], bytes: 0 };
     for await (const { key, from, to } of pairs) {
       if (!isOnce) await this.#extendDue();
@@ -142,15 +167,20 @@ class Replication {
         counts.copied += await this.#copyLatest(leased.keys);
         leased = { keys: [], bytes: 0 };
       } else {
-        counts.copied += 1;
         // A key with a lease is always written, because the TTL of its copy is not known.
         const isSame = from.lease === NO_LEASE && to?.lease === NO_LEASE && equalBytes(from.value, to.value);
-        if (!isSame) await this.#writer.add([{ key, source: from }]);
+        if (isSame) counts.copied += isOnce ? 0 : 1;
+        else if (mode === "once" && to !== undefined) counts.kept += 1;
+        else {
+          counts.copied += 1;
+          await this.#writer.add([{ key, source: from }]);
+        }
       }
     }
     counts.copied += await this.#copyLatest(leased.keys);
     await this.#writer.flush();
-    return counts;
+    const { overtaken, tooLarge } = this.#writer;
+    return { ...counts, copied: counts.copied - overtaken - tooLarge.length, kept: counts.kept + overtaken };
   }
 
   /**
@@ -190,7 +220,12 @@ class Replication {
       await nextTurn();
       // Under load, the next changes have arrived by now. Write them in the same transaction.
       if (!arrived.signal.aborted) await this.#writer.flush();
+      let probedAt = performance.now();
       do {
+        if (performance.now() - probedAt >= PROBE_INTERVAL_MS) {
+          await probe(this.#from, this.#options);
+          probedAt = performance.now();
+        }
         this.#writer.requireAlone();
         await this.#extendDue();
         await delay(CHECK_INTERVAL_MS, undefined, arrived).catch(() => {});
@@ -246,6 +281,12 @@ class Replication {
 function failAtChangingKey(key: Uint8Array): never {
   const cause = `the key ${JSON.stringify(decodeUtf8(key))} got a new lease in --from each time that the mirror read its TTL`;
   return fail("error", `${cause}, so the copy is incomplete. Pause the writes to this key, and run the mirror again`);
+}
+
+function failAtLargeValues(keys: readonly Uint8Array[]): never {
+  const cause = "their values are too large for a transaction, so a put could overwrite a newer value";
+  const advice = "To copy such a key anyway, run the mirror with --overwrite, and with that key as --prefix";
+  return fail("error", `these keys were not copied, because ${cause}: ${keys.map(quoted).join(", ")}. ${advice}`);
 }
 
 function isQueueKey(kv: KeyValue | undefined): boolean {

@@ -34,6 +34,8 @@ export interface WriterOptions extends PairsOptions, RetryOptions {
    * whose lease is dedicated, as those of its copies are, and throws at any other lease: somebody may hold that key.
    */
   readonly skipsLeased: boolean;
+  /** With `skipsLeased`: a put does nothing if its key exists at all. */
+  readonly skipsExisting?: boolean;
   /** Called if the user may not write the marker outside the prefix, so that applications see this key among their own. */
   readonly onMarkerInside?: (key: Uint8Array) => void;
 }
@@ -49,6 +51,7 @@ export interface Change {
 /** A change, and the operation that makes it. */
 interface Write {
   readonly key: Uint8Array;
+  /** Without a condition. */
   readonly op: Op;
   readonly hasTtl: boolean;
   /** The lease that the key is expected to have in the destination. The transaction has that as a condition. */
@@ -77,6 +80,10 @@ export class MirrorWriter implements AsyncDisposable {
   #isDisplaced = false;
   /** The source's transactions that are not written yet, and their size. */
   #batch = { transactions: [] as (readonly Change[])[], changes: 0, bytes: 0 };
+  /** With `skipsLeased`: how many puts have done nothing, because an application has written their key meanwhile. */
+  overtaken = 0;
+  /** With `skipsExisting`: the keys that were not written, because their value leaves no room for a condition. */
+  readonly tooLarge: Uint8Array[] = [];
 
   private constructor(to: Client, expiries: Expiries, options: WriterOptions, session: Session) {
     this.#to = to;
@@ -180,8 +187,7 @@ export class MirrorWriter implements AsyncDisposable {
     const writeOf = ({ key, source, ttl }: Change): Write => {
       if (source === undefined) return { key, op: op.delete(key), hasTtl: false, lease: NO_LEASE };
       const put = op.put(key, source.value, { ttl: ttl ?? expiries.get(source)?.ttl });
-      const write = this.#options.skipsLeased ? op.txn([compare.lease(key, "=", NO_LEASE)], [put]) : put;
-      return { key, op: write, hasTtl: source.lease !== NO_LEASE, lease: NO_LEASE };
+      return { key, op: put, hasTtl: source.lease !== NO_LEASE, lease: NO_LEASE };
     };
     await this.#write(transactions.map((each) => each.map(writeOf)));
     for (const { key, source } of changes) {
@@ -231,7 +237,7 @@ export class MirrorWriter implements AsyncDisposable {
   /** Sends the writes with as many of their conditions as fit. Returns false if one of these has failed. */
   async #sendAlone(writes: readonly Write[], call: CallLimits): Promise<boolean> {
     const guards = this.#guardsOf(writes);
-    const ops = writes.map(({ op }) => op);
+    const ops = writes.map((write) => this.#opOf(write));
     try {
       return (await this.#send([...this.#markerConditions(), ...guards], ops, call)).succeeded;
     } catch (error) {
@@ -241,11 +247,32 @@ export class MirrorWriter implements AsyncDisposable {
       if (!isTooLarge(error) || writes.length > 1) throw error;
     }
     // The largest values do not even fit into a transaction. So only a read can protect their keys.
-    for (const { op } of await this.#withLeases(writes, call)) {
-      this.#session.assertHeld();
-      await this.#to.request(op.request, call);
-    }
+    if (this.#options.skipsLeased) await this.#putLargest(writes[0]!, call);
+    else for (const { op } of await this.#withLeases(writes, call)) await this.#sendPlain(op, call);
     return true;
+  }
+
+  /** With `skipsLeased`: writes a value that does not fit into a transaction, and so cannot have a condition. */
+  async #putLargest({ key, op, hasTtl }: Write, call: CallLimits): Promise<void> {
+    // An application could create the key between a read and the put.
+    if (this.#options.skipsExisting === true) return void this.tooLarge.push(key);
+    const [found] = await readKeys(this.#to, [key], call);
+    if (found !== undefined && (hasTtl || found.lease !== NO_LEASE)) this.overtaken += 1;
+    else await this.#sendPlain(op, call);
+  }
+
+  async #sendPlain({ request }: Op, call: CallLimits): Promise<void> {
+    this.#session.assertHeld();
+    await this.#to.request(request, call);
+  }
+
+  /** With `skipsLeased`, each put has a condition of its own, so that a key that is skipped does not fail the batch. */
+  #opOf({ key, op: plain, hasTtl }: Write): Op {
+    const { skipsLeased, skipsExisting } = this.#options;
+    if (!skipsLeased) return plain;
+    // With a TTL, an existing key would expire.
+    const mustBeNew = skipsExisting === true || hasTtl;
+    return op.txn([mustBeNew ? compare.modRevision(key, "=", 0) : compare.lease(key, "=", NO_LEASE)], [plain]);
   }
 
   /** These hold while no other mirror of the prefix writes. */
@@ -275,7 +302,9 @@ export class MirrorWriter implements AsyncDisposable {
   async #send(conditions: readonly Compare[], ops: readonly Op[], call: CallLimits): Promise<TxnResult> {
     this.#session.assertHeld();
     // The delete of a prefix may have more changes than a function can have arguments.
-    return (await this.#to.request(op.txn(conditions, ops).request as TxnRequest, call)).result;
+    const { result } = await this.#to.request(op.txn(conditions, ops).request as TxnRequest, call);
+    this.overtaken += result.results.filter((each) => each.kind === "txn" && !each.succeeded).length;
+    return result;
   }
 
   async #commit(writes: readonly Write[]): Promise<void> {
@@ -286,7 +315,7 @@ export class MirrorWriter implements AsyncDisposable {
       let guarded = writes.some(({ hasTtl }) => hasTtl) ? await this.#withLeases(writes, call) : writes;
       for (;;) {
         const conditions = [...this.#markerConditions(), ...this.#guardsOf(guarded)];
-        const written = await this.#send(conditions, [putMarker, ...guarded.map(({ op }) => op)], call);
+        const written = await this.#send(conditions, [putMarker, ...guarded.map((write) => this.#opOf(write))], call);
         // An earlier attempt may have been applied, and only its response was lost.
         const marker = written.succeeded ? written.revision : await this.#ownMarkerRevision(call);
         if (marker === undefined) {

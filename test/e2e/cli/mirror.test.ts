@@ -80,6 +80,31 @@ test("mirror --once copies, says what it has skipped, and ends", async () => {
   const stdout = "copied 1 keys, skipped 1 with a lease, left out 0 of locks and elections\n";
   expect(await quorate(command)).toEqual({ code: 0, stdout, stderr: "" });
   expect(await quorate([...command, "--replace"])).toMatchObject({ code: 128, stdout: "" });
+
+  await two.client().put("a", "newer");
+  expect((await quorate(command)).stdout).toMatch(/^copied 0 keys.*\n1 other keys differ.*--overwrite/);
+  expect(await two.client().getText("a")).toBe("newer");
+  expect(await quorate([...command, "--overwrite"])).toEqual({ code: 0, stdout, stderr: "" });
+  expect(await two.client().getText("a")).toBe("restored");
+});
+
+test("a mirror that loses its source says that the copy is incomplete, at once and at Ctrl-C", async () => {
+  const [one, two] = [await openNode(), await openNode()];
+  const running = start(["mirror", "--from", one.clientUrl!, "--to", two.clientUrl!]);
+  await running.until(({ stdout }) => stdout.includes("\n"));
+  await one.close();
+  await running.until(({ stderr }) => /^retrying: .*The copy is incomplete/.test(stderr));
+  running.kill("SIGINT");
+  expect(await running.ended).toMatchObject({ code: 1, stderr: expect.stringMatching(/^Error: .*is incomplete/m) });
+});
+
+test("a mirror that is stopped before its first copy says that the copy is incomplete", async () => {
+  const [one, two] = [await openNode(), await openNode()];
+  await two.client().put("quorate/mirror", "", { ttl: 600 });
+  const running = start(["mirror", "--from", one.clientUrl!, "--to", two.clientUrl!]);
+  await running.until(({ stderr }) => stderr.includes("another mirror"));
+  running.kill("SIGINT");
+  expect(await running.ended).toMatchObject({ code: 5, stderr: expect.stringMatching(/^The copy is incomplete/m) });
 });
 
 test("after Ctrl-C, mirror says if it could not ask the source for the last renewals", async () => {

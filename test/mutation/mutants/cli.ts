@@ -125,8 +125,20 @@ export const CLI_MUTANTS: readonly Mutant[] = [
   mirror(
     "overwrites-leased",
     "a copy of some keys overwrites a key that has just got a lease",
-    { in: "MirrorWriter.flush", find: "this.#options.skipsLeased", replace: "false" },
+    { in: "MirrorWriter.#opOf", find: "!skipsLeased", replace: "true" },
     "gets its lease after",
+  ),
+  mirror(
+    "once-overwrites-newer",
+    "a copy of the missing keys overwrites a key that has just been created",
+    { in: "MirrorWriter.#opOf", find: "skipsExisting === true || hasTtl", replace: "hasTtl" },
+    "is created after",
+  ),
+  mirror(
+    "once-puts-largest",
+    "a copy of the missing keys puts the largest values without a condition",
+    { in: "MirrorWriter.#putLargest", find: "this.#options.skipsExisting === true", replace: "false" },
+    "too large for a transaction",
   ),
   mirror(
     "splits-transaction",
