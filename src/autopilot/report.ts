@@ -70,6 +70,8 @@ export interface ClusterView {
    * `Generation.rolledBackTo`.
    */
   readonly rolledBackTo?: number | undefined;
+  /** This member has no leader, and was the last leader that it knows of. So the uploads of its last term are its own. */
+  readonly hasLedLast?: boolean | undefined;
 }
 
 /**
@@ -237,6 +239,7 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
       ),
       hasPassedRollbackCheck: flag,
       rolledBackTo: optional(count),
+      hasLedLast: flag,
     }),
   ),
   isDrained: flag,

@@ -134,14 +134,14 @@ export function objectionToRecovery(facts: ReplicaFacts, search: Search): Object
 
 /**
  * The time at which the next upload of a live cluster is overdue. The margin covers the duration of an upload, and the
- * replica's next listing. -Infinity if the replica has seen no new upload, or only its own.
+ * replica's next listing. -Infinity if the replica has seen no new upload, or if the uploader reports that it leads no more.
  *
- * An upload of another member counts even if this replica's log has it. A follower behind a network partition cannot tell
+ * Any other upload counts, even if this replica's log has it. A follower behind a network partition cannot tell
  * whether the leader has lost its quorum, or has acknowledged more writes since.
  */
-export function uploadOverdueAt({ uploads, member, config }: ReplicaFacts): number {
-  const isOwn = member?.hasLedLast === true && isInLog(uploads, member.position);
-  if (uploads?.arrivedAt === undefined || isOwn) return -Infinity;
+export function uploadOverdueAt({ uploads, views, config }: ReplicaFacts): number {
+  const isLast = views.some(({ hasLedLast, position }) => hasLedLast && position && isInLog(uploads, position));
+  if (uploads?.arrivedAt === undefined || isLast) return -Infinity;
   return uploads.arrivedAt + Math.max(OVERDUE_MS_MIN, 1.5 * config.backupIntervalMs);
 }
 

@@ -454,14 +454,21 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   pilot(
     "recover-waits-for-own-upload",
     "recover waits for the next upload of the replica that runs it",
-    { in: "uploadOverdueAt", find: "|| isOwn", replace: "" },
+    { in: "uploadOverdueAt", find: "|| isLast", replace: "" },
     "its own upload",
+    "late-uploads",
+  ),
+  pilot(
+    "recover-waits-beside-former-leader",
+    "recover waits for the next upload of a former leader that says that it has no quorum",
+    { in: "ownViewOf", find: "leader === undefined && member.hasLedLast", replace: "false" },
+    "so `recover` there does not wait",
     "late-uploads",
   ),
   pilot(
     "follower-recovers-beside-uploads",
     "a follower behind a partition takes a live leader's upload for its own",
-    { in: "uploadOverdueAt", find: "member?.hasLedLast === true", replace: "member !== undefined" },
+    { in: "uploadOverdueAt", find: "hasLedLast && position", replace: "position" },
     "although its log has the last upload",
     "requests",
   ),

@@ -144,10 +144,13 @@ describe("a leader that loses its quorum", () => {
     expect(rig.warnings.join()).not.toContain("network partition");
   });
 
-  test("shows a spare whose upload it is", async () => {
+  test("shows a spare whose upload it is, so `recover` there does not wait for the next one", async () => {
     const rig = await withSpare(31);
     await rig.world.runFor(20_000);
     expect(rig.stateOf(rig.spare).reason).toContain("recover");
+    await rig.world.settle(rig.replicas.get(rig.spare).autopilot.recover({}), 12_000);
+    await serves(rig);
+    expect(await rig.get(rig.spare)).toBe("last");
   });
 
   test("and then restarts does not make `recover` skip its last question for a leader", async () => {
