@@ -19,7 +19,7 @@ const LEAST: Report = {
 const member = { id: memberId(2), name: "b", peerUrls: ["ws://b:1"], clientUrls: ["ws://b:2"], isLearner: true };
 const ROOM = { capacity: { diskBytes: 33, memoryBytes: 34, heapBytes: 37, isDiskInMemory: true }, isDiskFull: true };
 const ROLLBACK = { hasPassedRollbackCheck: true, rolledBackTo: 40 };
-type FullView = Required<Omit<NonNullable<Report["view"]>, keyof typeof ROLLBACK>>;
+type FullView = Required<Omit<NonNullable<Report["view"]>, keyof typeof ROLLBACK | "hasLedLast">>;
 /** The type makes a new field fail to compile until it is here. Neighbours differ, so that a swap changes the bytes. */
 const FULL: Required<Omit<Report, keyof typeof ROOM>> & { readonly view: FullView } = {
   ...LEAST,
@@ -97,6 +97,7 @@ const REPORTS: Readonly<Record<string, Report>> = {
     view: { ...FULL.view, plan: { ...FULL.view.plan!, lackVolume: [memberId(35)], lackMemory: [memberId(36)] } },
   },
   rollback: { ...FULL, view: { ...FULL.view, ...ROLLBACK } },
+  "former leader": { ...FULL, view: { ...FULL.view, hasLedLast: true } },
   "only a memory limit": { ...LEAST, capacity: { memoryBytes: 34 } },
   write: {
     ...FULL,
@@ -112,7 +113,7 @@ test("golden bytes of a report", () => {
 });
 
 /** It has the last field of each tuple. */
-const LONGEST: Report = { ...REPORTS.write!, view: { ...REPORTS.write!.view!, ...ROLLBACK } };
+const LONGEST: Report = { ...REPORTS.write!, view: { ...REPORTS.write!.view!, ...ROLLBACK, hasLedLast: true } };
 
 /** The longest report, with more fields in the tuple that these indexes lead to. */
 function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8Array {
