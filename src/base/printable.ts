@@ -51,6 +51,13 @@ export function quoted(bytes: Uint8Array): string {
   return JSON.stringify(decodeUtf8(bytes.subarray(0, TEXT_LENGTH))) + (bytes.length > TEXT_LENGTH ? "..." : "");
 }
 
+/** Writes control characters as JSON does. Raw, they could forge a line of a log, or control a terminal. */
+export function escapeControls(text: string): string {
+  return text.replace(/\p{Cc}/gu, (control) =>
+    control < " " ? JSON.stringify(control).slice(1, -1) : `\\u00${control.charCodeAt(0).toString(16)}`,
+  );
+}
+
 function shownOf(value: unknown): unknown {
   return isBytes(value) ? new ShownBytes(value) : eachPart(value, shownOf);
 }

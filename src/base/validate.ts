@@ -46,12 +46,29 @@ export function schema<T>(what: string, is: (value: unknown) => boolean): Schema
   return { validate: (value) => (is(value) ? undefined : mustBe(what, value)) };
 }
 
+/** Like `schema`, for a secret. The error says only the type of the value, because errors reach logs. */
+export function confidential<T>(what: string, is: (value: unknown) => boolean): Schema<T> {
+  const issueOf = (value: unknown): Issue => {
+    if (typeof value === "string") return { at: "", why: (place) => `${place} must be ${what}` };
+    const isScalar = ["number", "bigint", "boolean", "symbol"].includes(typeof value);
+    const type = isScalar ? `a ${typeof value}` : describe(value);
+    return { at: "", why: (place) => `${place} must be ${what}, not ${type}` };
+  };
+  return { validate: (value) => (is(value) ? undefined : issueOf(value)) };
+}
+
 function mustBe(what: string, value: unknown): Issue {
   return { at: "", why: (place) => `${place} must be ${what}, not ${describe(value)}` };
 }
 
 export const flag: Schema<boolean> = schema("true or false", (value) => typeof value === "boolean");
 export const text: Schema<string> = schema("text", (value) => typeof value === "string");
+export const secretText: Schema<string> = confidential("text", (value) => typeof value === "string");
+/** Other libraries take the PEM text itself. An error about a missing file would then print a private key. */
+export const pemFile: Schema<string> = confidential(
+  "the path of a file, not its content",
+  (value) => typeof value === "string" && !value.includes("-----BEGIN"),
+);
 export const integer: Schema<number> = schema("an integer", Number.isSafeInteger);
 export const count: Schema<number> = schema("a non-negative integer", (n) => Number.isSafeInteger(n) && Number(n) >= 0);
 export const positive: Schema<number> = schema("a positive integer", (n) => Number.isSafeInteger(n) && Number(n) > 0);

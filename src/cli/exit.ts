@@ -1,6 +1,7 @@
 import { bareMessageOf, type ErrorCode, messageOf, StoreError } from "../base/errors.ts";
+import { escapeControls } from "../base/printable.ts";
 import { restartAdvice } from "../base/restart-advice.ts";
-import { ownCommand, runnableAnywhere } from "../platform/node/own-command.ts";
+import { ownCommand, quoted, runnableAnywhere } from "../platform/node/own-command.ts";
 import { isInPod } from "../platform/node/pod.ts";
 import { GO_DEADLINE } from "../protocol/etcd/status.ts";
 import { USER_EMPTY } from "../protocol/identity.ts";
@@ -98,7 +99,7 @@ function restartHint({ details: { missingMembers: names } }: StoreError): string
   if (name.includes("://"))
     return "start the new member as `quorate member add` printed. If this address is wrong: docs/operations/troubleshooting.md#a-new-member-has-a-wrong-address";
   // A removed member has only a description.
-  const flag = `--name ${name.includes(" ") ? "NAME" : name}`;
+  const flag = `--name ${name.includes(" ") ? "NAME" : quoted(name)}`;
   const how = isInPod()
     ? "`kubectl get pods` shows why it does not run"
     : `\`systemctl start quorate\`, or \`quorate server ${flag} --config FILE\`, or the application that embeds it`;
@@ -126,7 +127,7 @@ export function reasonOf(error: unknown): string {
   const hasHint = StoreError.is(error) && error.details.isBackupTarget !== true;
   const hint = hasHint ? (restartHint(error) ?? HINTS[error.code]) : undefined;
   // The argument parser prefixes its messages with "error: ", and adds a second line.
-  const line = text.replace(/^error: /, "").replace(/\s*\n\s*/g, " ");
+  const line = escapeControls(text.replace(/^error: /, "").replace(/\s*\n\s*/g, " "));
   return withRunnableCommands(hint === undefined ? line : `${line} (${hint})`);
 }
 

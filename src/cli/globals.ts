@@ -135,19 +135,9 @@ export function userOf(given: Readonly<Record<string, string | undefined>>): Glo
     if (password === "") return undefined;
     fail("badArguments", "a password is given, but no user: set --user");
   }
-  if (password !== "") return redactPassword({ name: user, password });
+  if (password !== "") return { name: user, password };
   const colon = user.indexOf(":");
-  return colon < 0 ? { name: user } : redactPassword({ name: user.slice(0, colon), password: user.slice(colon + 1) });
-}
-
-/**
- * Redacts the password in the process title, because every local user can read a process's arguments, for example with
- * `ps`.
- */
-function redactPassword<T extends { readonly password: string }>(user: T): T {
-  const words = process.argv.join(" ");
-  if (user.password !== "" && words.includes(user.password)) process.title = words.replaceAll(user.password, "***");
-  return user;
+  return colon < 0 ? { name: user } : { name: user.slice(0, colon), password: user.slice(colon + 1) };
 }
 
 function tlsOf(options: Readonly<Record<string, string | true | undefined>>): ClientTls | undefined {

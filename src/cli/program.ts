@@ -4,6 +4,7 @@ import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
 import { failEmpty } from "./exit.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
 import { formatOf } from "./output/formats.ts";
+import { hideSecrets } from "./process-title.ts";
 
 type Register = (program: QuorateCommand) => void;
 
@@ -50,20 +51,21 @@ function argumentTerm(argument: Argument): string {
 /** The placeholders of the values that are never empty. A key, a prefix or a password may be. */
 const NEVER_EMPTY = /[<[](url|peer-url|file|dir|moment|member)[>\]]$/;
 
-/** The command would take an empty value for an address or a path. */
-function requireValues(command: Command): void {
-  // A member that already runs with an empty `--data-dir` has its data in the working directory, and must start again.
-  const runsMembers = ["server", "cluster"].includes(command.name());
-  const options = command.options
-    .filter(({ flags }) => !(runsMembers && flags.endsWith("<dir>")))
-    // Only a peer address needs the secret, so `recover` checks that itself.
-    .filter(({ long }) => !(command.name() === "recover" && long === "--secret-file"));
+/** The placeholders of the values that may be a path or a `file:` URL. */
+const PATH = /[<[](url|file|dir)[>\]]$/;
+
+/** Refuses the addresses and paths that a variable has left empty, or with a stray character. */
+async function requireValues(command: Command): Promise<void> {
+  const { options } = command;
   const values = [
     ...command.registeredArguments.map((each, i) => [`the argument ${argumentTerm(each)}`, command.processedArgs[i]]),
     ...options.map((option) => [`the value of ${option.flags}`, command.getOptionValue(option.attributeName())]),
   ];
   for (const [what, value] of values) {
     if (value === "" && NEVER_EMPTY.test(what)) failEmpty(what);
+    // Loaded only here, because most commands take no path.
+    if (typeof value === "string" && PATH.test(what))
+      (await import("../platform/node/stray-characters.ts")).checkPath(what, value);
   }
 }
 
@@ -100,9 +102,10 @@ export async function buildProgram(args: readonly string[] = []): Promise<Quorat
       "$ quorate get greeting",
     );
   addGlobalOptions(program);
-  program.hook("preAction", (_, command) => {
+  program.hook("preAction", async (_, command) => {
+    hideSecrets(command);
     formatOf(command);
-    requireValues(command);
+    await requireValues(command);
   });
   const named = program.parseOptions([...args]).operands[0] ?? "";
   const wanted = Object.hasOwn(COMMANDS, named) ? [COMMANDS[named]!] : Object.values(COMMANDS);

@@ -23,12 +23,13 @@ function commandsOf(program: Command, args: readonly string[]): readonly Command
  * different key than the user named.
  */
 function requireUtf8(args: readonly string[]): void {
-  const changed = args.find((arg) => arg.includes("\ufffd"));
+  const changed = args.findIndex((arg) => arg.includes("\ufffd"));
   // The user may really have typed U+FFFD. Only Linux exposes the raw arguments.
   const given = "/proc/self/cmdline";
-  if (changed === undefined || (existsSync(given) && isUtf8(readFileSync(given)))) return;
+  if (changed < 0 || (existsSync(given) && isUtf8(readFileSync(given)))) return;
   const ways = '`quorate txn` reads keys such as "\\xff", and `quorate put` reads a value from stdin';
-  fail("badArguments", `the argument ${JSON.stringify(changed)} is not valid UTF-8: ${ways}`);
+  // Not the argument itself, which may have a password.
+  fail("badArguments", `argument ${changed + 1} is not valid UTF-8: ${ways}`);
 }
 
 /** What other tools call these commands. The parser itself suggests only names that look similar. */
@@ -44,6 +45,8 @@ const COMMAND_SUGGESTIONS: Readonly<Record<string, string>> = {
 
 function reasonOfParser(error: CommanderError, program: Command | undefined): string {
   const [name = ""] = program?.args ?? [];
+  // The value of a mistyped flag may be a password.
+  if (error.code === "commander.unknownOption") return reasonOf(error.message.replace(/=.*'/s, "'"));
   if (error.code !== "commander.unknownCommand" || !Object.hasOwn(COMMAND_SUGGESTIONS, name)) return reasonOf(error);
   return `unknown command '${name}' (Did you mean ${COMMAND_SUGGESTIONS[name]}?)`;
 }

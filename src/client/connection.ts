@@ -1,6 +1,15 @@
 /** The options of `connect` that all runtimes share. */
 import { badConfig } from "../base/errors.ts";
-import { aboveZero, type Fields, flag, type Schema, schema, text, withMethods } from "../base/validate.ts";
+import {
+  aboveZero,
+  confidential,
+  type Fields,
+  flag,
+  type Schema,
+  schema,
+  text,
+  withMethods,
+} from "../base/validate.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import type { Credentials, SecretSource } from "../protocol/identity.ts";
 import type { ChannelOptions } from "../transport/client-channel.ts";
@@ -77,7 +86,7 @@ export const ENDPOINTS: Schema<string | readonly string[]> = schema(
   (value) => typeof value === "string" || (Array.isArray(value) && value.every((each) => typeof each === "string")),
 );
 
-const secret: Schema<string | (() => string | Promise<string>)> = schema(
+const secret: Schema<string | (() => string | Promise<string>)> = confidential(
   "a string or a function",
   (value) => typeof value === "string" || typeof value === "function",
 );

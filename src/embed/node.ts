@@ -18,6 +18,7 @@ import {
   silent,
 } from "../platform/log.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
+import { checkPath } from "../platform/node/stray-characters.ts";
 import type { Member } from "../protocol/key-value.ts";
 import {
   closeReplica,
@@ -143,6 +144,8 @@ export class Node implements AsyncDisposable {
         return new Node(replica, router, hasAutopilot);
       }
       checkAddresses(options);
+      checkPath("dir", options.dir);
+      checkPath("backup.url", options.backup?.url);
       const {
         log: logger = warningsOnly(options.name ?? "default"),
         signal,

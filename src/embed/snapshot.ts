@@ -10,6 +10,7 @@ import { SNAPSHOT } from "../client/client.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
 import { writeFileAtomically } from "../platform/node/files.ts";
+import { checkPath } from "../platform/node/stray-characters.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import type { OpenSnapshot } from "./open-snapshot.ts";
@@ -55,6 +56,7 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
   check(firstArgument<Client>("a client", "snapshot"), client, "client");
   check(text, file, "file");
   check(SAVE_OPTIONS, options);
+  checkPath("file", file);
   const { onProgress, ...taking } = options;
   await using stream = client.snapshot(taking);
   const { estimatedBytes } = await stream.opened();
@@ -95,6 +97,7 @@ export function listBackups(url: string): Promise<readonly BackupInfo[]>;
 export async function listBackups(url: string, ignored?: unknown): Promise<readonly BackupInfo[]> {
   warnOfIgnoredOptions("listBackups", ignored, warnOnce);
   check(text, url, "url");
+  checkPath("url", url);
   const { catalogAt } = await storage();
   const catalog = await catalogAt(url);
   const objects = await catalog.objects();
@@ -184,6 +187,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
   if (options.peers !== undefined && options.clusterToken === undefined) {
     throw badConfig("a restored cluster needs its own cluster token (clusterToken)");
   }
+  checkPath("dir", options.dir);
   await requireNewDir(options.dir);
   const { openSnapshot } = await storage();
   const snapshot = await openSnapshot(options.file);

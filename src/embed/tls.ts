@@ -1,5 +1,5 @@
 import { badConfig } from "../base/errors.ts";
-import { flag, object, type Schema, text } from "../base/validate.ts";
+import { flag, object, pemFile, type Schema } from "../base/validate.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Tls, TlsFiles } from "../transport/node/tls.ts";
 
@@ -60,20 +60,20 @@ export interface MemberTls {
 }
 
 export const CLIENT_TLS: Schema<ClientTls> = object({
-  trustedCaFile: text,
-  certFile: text,
-  keyFile: text,
+  trustedCaFile: pemFile,
+  certFile: pemFile,
+  keyFile: pemFile,
   insecureSkipVerify: flag,
 });
 
 export const MEMBER_TLS: Schema<MemberTls> = object({
-  certFile: text,
-  keyFile: text,
-  trustedCaFile: text,
+  certFile: pemFile,
+  keyFile: pemFile,
+  trustedCaFile: pemFile,
   clientCertAuth: flag,
-  peerCertFile: text,
-  peerKeyFile: text,
-  peerTrustedCaFile: text,
+  peerCertFile: pemFile,
+  peerKeyFile: pemFile,
+  peerTrustedCaFile: pemFile,
   peerClientCertAuth: flag,
   insecureSkipVerify: flag,
 });

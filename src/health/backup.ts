@@ -1,3 +1,4 @@
+import { shellWord } from "../base/shell-word.ts";
 import type { MemberStats } from "./stats.ts";
 
 /**
@@ -16,7 +17,7 @@ export function describeBackups(members: readonly MemberStats[]): string | undef
   const failure = all.some(({ backupFailures }) => backupFailures > 0) ? ", and the last upload has failed" : "";
   const schedule = `${target}every ${backupIntervalMs / 1_000} s`;
   if (lastBackupAt === 0 && !all.some(({ isLeader }) => isLeader === 1)) {
-    return `${schedule}. Only a leader knows their state, and none responds. \`quorate snapshot list ${shellWord(backupUrl)}\` lists them`;
+    return `${schedule}. Only a leader knows their state, and none responds. \`quorate snapshot list ${shellWord(backupUrl ?? "URL")}\` lists them`;
   }
   const state = `${schedule}. ${coverage(lastBackupAt, time)}${failure}`;
   const leader = all.find(({ lastUploadAt, oldestBackupAt }) => lastUploadAt > 0 && oldestBackupAt > 0);
@@ -24,14 +25,11 @@ export function describeBackups(members: readonly MemberStats[]): string | undef
   // Rounded down, so that it promises no more than there is.
   const age = (at: number): string => duration(leader.time - at, Math.floor);
   const daily = leader.oldestBackupAt < leader.backupsGaplessSince ? `${age(leader.oldestBackupAt)}, and ` : "";
-  const command = `quorate recover ${shellWord(backupUrl)} --to TIME`;
+  const command = `quorate recover ${shellWord(backupUrl ?? "URL")} --to TIME`;
   return `${state}. You can go back ${daily}to any moment of the last ${age(leader.backupsGaplessSince)}, with \`${command}\``;
 }
 
 /** A shell would act on the "?" and "&" of a URL. Double quotes work in every shell. */
-function shellWord(url = "URL"): string {
-  return url.includes("?") ? `"${url}"` : url;
-}
 
 /** While the target has all writes, the leader sets `lastBackupAt` to the time of its stats. */
 function coverage(lastBackupAt: number, time: number): string {

@@ -3,9 +3,11 @@
  * `quorate doctor`, `quorate top`, the leader's log and the web UI use this table. The Prometheus alerts have the same
  * names and descriptions, and a test compares them with the table.
  */
+
 import { formatId } from "../base/ids.ts";
 import { majority } from "../base/majority.ts";
 import { restartAdvice, STATEFULSET_ADVICE } from "../base/restart-advice.ts";
+import { shellWord } from "../base/shell-word.ts";
 import { APPLY_LAG_MS_MAX } from "../protocol/readiness.ts";
 import { isLoopback, isLoopbackUrl } from "../transport/address.ts";
 import { autopilotOf } from "./autopilot.ts";
@@ -183,7 +185,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
         const others = peers.filter(({ now }) => hasSameState(now, member.now) === false);
         // The majority's hash counts as correct. The leader breaks a tie.
         const isWrong = 2 * others.length - peers.length + (member.now.isLeader === 1 ? 0 : 0.5) > 0;
-        return once(others.length > 0 && isWrong, `quorate member replace ${nameOf(member)}`, { member });
+        return once(others.length > 0 && isWrong, `quorate member replace ${shellWord(nameOf(member))}`, { member });
       }),
   },
   ApplyStalled: {
@@ -368,7 +370,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     text: "the certificate that {member} presents to {shown_to} expires within 14 days",
     action: "Run `quorate certs init` again and copy the directories. No restart is needed.",
     find: ({ all, responding }, limit) => {
-      const command = `quorate certs init certs --hosts ${[...new Set(all.flatMap(hostsOf))].join(",")}`;
+      const command = `quorate certs init certs --hosts ${shellWord([...new Set(all.flatMap(hostsOf))].join(","))}`;
       return responding.flatMap((member) => {
         const { time, clientCertificateExpiresAt: clients, peerCertificateExpiresAt: peers } = member.now;
         return Object.entries({ clients, peers })
@@ -426,7 +428,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
         const urls = member.member.clientUrls.filter((url) => autopilotOf(all) === undefined || !isLoopbackUrl(url));
         const isSame = (other: MemberStats): boolean => other.member.clientUrls.some((url) => urls.includes(url));
         const other = all.slice(0, i).find(isSame);
-        const command = `quorate server --name ${member.member.name} --advertise-client-urls https://$(hostname -f):7400`;
+        const command = `quorate server --name ${shellWord(member.member.name)} --advertise-client-urls https://$(hostname -f):7400`;
         return other === undefined
           ? []
           : [{ member, runOnMember: true, command, placeholders: { other: nameOf(other) } }];

@@ -36,6 +36,15 @@ test("quorate ui serves the web UI, and connects to the members with its certifi
   await client.put("through", "the page");
   expect((await node.client().get("through")).kvs[0]!.text()).toBe("the page");
   await expect(client.compact(1)).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+
+  // Another user of this machine knows only the port.
+  const { origin, pathname } = new URL(url);
+  for (const path of ["/", "/ui/", pathname.replace(/\w/, "x"), `/ui${pathname}`]) {
+    const refused = await fetch(origin + path);
+    expect([refused.status, await refused.text()]).toEqual([403, expect.not.stringContaining(pathname)]);
+    await using stranger = await connect({ endpoints: `${origin.replace("http", "ws")}${path}socket` });
+    await expect(stranger.get("through")).rejects.toMatchObject({ code: "FORBIDDEN_ORIGIN" });
+  }
   command.kill("SIGINT");
   await ended;
 });

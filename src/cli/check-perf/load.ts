@@ -1,8 +1,10 @@
 /** The load generator of `check perf`. Each client has its own connection and one write in flight. */
+
 import { randomFillSync } from "node:crypto";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Client } from "../../client/client.ts";
 import { connect } from "../../embed/connect.ts";
+import { quoted } from "../../platform/node/own-command.ts";
 import { fail, textOf } from "../exit.ts";
 import { connectionOf, type Globals, withClient } from "../globals.ts";
 import { ProgressBar } from "../output/progress.ts";
@@ -30,7 +32,7 @@ export async function checkPerf(globals: Globals, check: PerfCheck): Promise<boo
   return withClient(globals, async (client, { signal, timeoutMs }) => {
     const found = await client.get(prefix, { prefix: true, limit: 1, keysOnly: true, signal, timeoutMs });
     if (found.kvs.length > 0) {
-      fail("invalidInput", `prefix "${prefix}" has keys. Delete with 'quorate del --prefix ${prefix}' first`);
+      fail("invalidInput", `prefix "${prefix}" has keys. Delete with \`quorate del --prefix ${quoted(prefix)}\` first`);
     }
     const clients: Client[] = [];
     const latencies = new Latencies();

@@ -7,6 +7,7 @@ import * as v from "valibot";
 import { bareMessageOf, StoreError } from "../../base/errors.ts";
 import type { MemberTls } from "../../embed/tls.ts";
 import { quoted, runnableAnywhere } from "../../platform/node/own-command.ts";
+import { checkPath } from "../../platform/node/stray-characters.ts";
 import { UI_MODES } from "../../protocol/request-table.ts";
 import { DEFAULT_CLUSTER_TOKEN, type StaticMember } from "../../raft-host/options.ts";
 import { AUTO_COMPACTION_MODES, parseRetention } from "../../server/background/compactor.ts";
@@ -215,7 +216,9 @@ export function parseClusterConfig(input: unknown, file: string): ClusterConfig 
 /** Validates the rules that span several fields. */
 function checkCrossFieldRules(config: ClusterConfig, file: string): void {
   const seen = new Map<string, string>();
+  checkPath(`the field "dir" of ${file}`, config.dir);
   for (const [i, member] of config.members.entries()) {
+    checkPath(`the field "members[${i}].dir" of ${file}`, member.dir);
     for (const field of ["name", "clientUrl", "peerUrl"] as const) {
       const where = `members[${i}].${field}`;
       const key = `${field === "name" ? "name" : "url"} ${member[field]}`;
@@ -385,7 +388,7 @@ export function toClusterConfig({ options, ...shared }: ResolvedCluster): Cluste
 
 /** The command that starts one member of the file, from any working directory. */
 export function startCommand(name: string, file: string): string {
-  return runnableAnywhere(`quorate server --name ${name} --config ${quoted(resolve(file))}`);
+  return runnableAnywhere(`quorate server --name ${quoted(name)} --config ${quoted(resolve(file))}`);
 }
 
 /**

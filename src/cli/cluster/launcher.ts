@@ -508,7 +508,8 @@ class Launcher {
       log(`the web UI is at ${localUrl(members[0]!.clientUrl).replace(/^ws/, "http")}/ui/`);
     }
     const isUsual = clients.every((url) => DEFAULT_ENDPOINTS.split(",").includes(url));
-    const flags = (isUsual ? "" : ` --endpoints ${clients.join(",")}`) + (this.#options.makeCertificates ? tls : "");
+    const flags =
+      (isUsual ? "" : ` --endpoints ${quoted(clients.join(","))}`) + (this.#options.makeCertificates ? tls : "");
     log(`try this in a second terminal: ${runnableAnywhere(`quorate put greeting hello${flags}`)}`);
   }
 

@@ -29,8 +29,13 @@ export async function replicaAt(
   };
 }
 
+const LINE_END =
+  "a line end may be the cause: --secret-file drops the one at the end of its file, but the option `secret` keeps it";
+
 /** The usual hint for a failed connection names `--endpoints`, which these commands do not use. */
 function explain(error: unknown): never {
+  if (StoreError.is(error) && error.message.includes("wrong cluster secret"))
+    fail("error", `${error.message} (${LINE_END})`);
   if (!StoreError.is(error, "UNAVAILABLE") || error.details.isBackupTarget === true) throw error;
   fail("badConnection", `${error.message} (give the peer address of a running replica)`);
 }

@@ -1,6 +1,7 @@
 /** `quorate member`: lists members and changes the cluster's membership. */
 import { StoreError } from "../../base/errors.ts";
 import { type MemberId, memberId, parseId } from "../../base/ids.ts";
+import { quoted } from "../../platform/node/own-command.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { formatAddress, isLoopback, isSameAddress, parseAddress } from "../../transport/address.ts";
 import { fail, withRunnableCommands } from "../exit.ts";
@@ -115,7 +116,7 @@ async function replace(globals: Globals, nameOrId: string): Promise<void> {
     const { header, ...added } = await client.members.replace(id, call).catch((error: unknown) => {
       if (!StoreError.is(error) || error.details.removed === undefined) throw error;
       const others = endpointsOf(members.filter((member) => member.id !== id));
-      const again = `quorate member add ${name} --peer-urls ${peerUrls.join()}${isLearner ? " --learner" : ""} --endpoints ${others}`;
+      const again = `quorate member add ${quoted(name)} --peer-urls ${quoted(peerUrls.join())}${isLearner ? " --learner" : ""} --endpoints ${quoted(others)}`;
       process.stderr.write(withRunnableCommands(`${name} was removed, but not added again yet: run \`${again}\`\n`));
       // Without the advice for applications.
       throw error.cause;
@@ -138,8 +139,8 @@ function startCommand(name: string, peerUrl: string, members: readonly Member[])
   const clientHost = isLocal || isExposed ? host : "127.0.0.1";
   const beside = formatAddress(clientHost, port - 1, secure);
   const clientUrl = taken.some((url) => isSameAddress(url, beside)) ? formatAddress(clientHost, 0, secure) : beside;
-  const words = ["quorate server --name", name, "--join", endpointsOf(members), "--listen-peer-urls", peerUrl];
-  words.push("--listen-client-urls", clientUrl);
+  const words = ["quorate server --name", quoted(name), "--join", quoted(endpointsOf(members))];
+  words.push("--listen-peer-urls", quoted(peerUrl), "--listen-client-urls", quoted(clientUrl));
   // `quorate certs` writes files with these names.
   if (secure) words.push("--cert-file member.crt --key-file member.key --trusted-ca-file ca.crt");
   if (isExposed && !secure) words.push("--insecure");

@@ -1,7 +1,7 @@
 /** `quorate mirror`: copies a cluster to another one, and then replicates each change until Ctrl-C. */
 import { Option } from "commander";
 import { decodeUtf8 } from "../../base/bytes.ts";
-import { EXIT, SilentExit, textOf } from "../exit.ts";
+import { EXIT, fail, SilentExit, textOf } from "../exit.ts";
 import type { QuorateCommand } from "../globals.ts";
 import type { MirrorOptions, SyncCounts } from "../mirror/mirror.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
@@ -66,6 +66,9 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
     .run(async (globals, flags: MirrorFlags) => {
       const { isSingleCopy, mirror } = await import("../mirror/mirror.ts");
       const mode = modeOf(flags);
+      // A shell passes an empty value for a variable that is not set.
+      if (flags.prefix === "" && (mode === "replace" || mode === "overwrite"))
+        fail("badArguments", `the prefix is empty, so --${mode} would apply to all keys. To do that, omit --prefix`);
       let lastError = "";
       let hasCopied = false;
       let hasWarned = false;

@@ -3,6 +3,7 @@
  * directories from it.
  */
 import type { Command } from "commander";
+import { quoted } from "../../platform/node/own-command.ts";
 import type { StaticMember } from "../../raft-host/options.ts";
 import type { ResolvedCluster } from "../cluster/config.ts";
 import { parseMemberList } from "../cluster/settings.ts";
@@ -197,7 +198,7 @@ async function restore(given: string, options: RestoreFlags): Promise<void> {
   if (cluster !== undefined) {
     const { writeRunConfig } = await import("../cluster/config.ts");
     process.stderr.write(
-      `start it with: ${withRunnableCommands(`quorate cluster --config ${writeRunConfig(cluster)}`)}\n`,
+      `start it with: ${withRunnableCommands(`quorate cluster --config ${quoted(writeRunConfig(cluster))}`)}\n`,
     );
   }
 }

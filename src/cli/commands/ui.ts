@@ -11,8 +11,8 @@ export function registerUi(program: QuorateCommand): void {
     .addHelpText(
       "after",
       `
-Runs until you press Ctrl-C. Meanwhile, anyone on this machine can use the
-certificates and the user through that port.`,
+Runs until you press Ctrl-C. The address that it prints has a random path.
+Keep that address secret: it gives the permissions of this command.`,
     )
     .run(async (globals, { port }: { readonly port: number }) => {
       const { endpoints, tls, dialTimeoutMs } = globals;
@@ -38,7 +38,7 @@ certificates and the user through that port.`,
         const { serveUi } = await import("../ui/proxy.ts");
         const credentials = { username, password, token };
         const listener = await serveUi({ endpoints, tls, port, dialTimeoutMs, login: credentials, tokenOf });
-        process.stdout.write(`${listener.url.replace("ws:", "http:")}/ui/\n`);
+        process.stdout.write(`${listener.url}\n`);
         const { signal } = call;
         await new Promise<void>((resolve) => onceAborted(signal, resolve));
         await listener.close();

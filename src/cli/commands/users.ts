@@ -15,6 +15,8 @@ import { rangeSelection } from "../kv/operations.ts";
 
 type RangeFlags = Pick<DelFlags, "prefix" | "fromKey">;
 
+const EMPTY_PASSWORD = "the password is empty, so anybody could log in. If it comes from a variable, set that";
+
 /** Adds a subcommand without options. Its arguments become the request's `name` and `role`. */
 function addSimpleCommand(
   parent: QuorateCommand,
@@ -93,6 +95,9 @@ export function registerUser(program: QuorateCommand): void {
       const noPassword = !options.hasPassword;
       const known = noPassword ? "" : (options.newUserPassword ?? (colon < 0 ? undefined : given.slice(colon + 1)));
       const password = known ?? (await newPassword(name, options));
+      if (password === "" && !noPassword) {
+        fail("badArguments", `${EMPTY_PASSWORD}. For a user who has only a certificate, pass --no-password`);
+      }
       const request = { kind: "userAdd", name, password, options: noPassword ? { noPassword } : undefined } as const;
       await requestAndPrint(globals, request, { done: `User ${name} created` });
     });
@@ -103,6 +108,7 @@ export function registerUser(program: QuorateCommand): void {
     .examples("$ quorate user passwd ann")
     .run(async (globals, name: string, options: PasswordFlags) => {
       const password = await newPassword(name, options);
+      if (password === "") fail("badArguments", EMPTY_PASSWORD);
       await requestAndPrint(globals, { kind: "userChangePassword", name, password }, { done: "Password updated" });
     });
   addSimpleCommand(user, "delete <user>", "delete a user", "userDelete", (name) => `User ${name} deleted`);

@@ -93,5 +93,8 @@ export function putOf(key: Text, value: Text | undefined, flags: PutFlags): PutR
 }
 
 export function delRequest(key: Text, rangeEnd: Text | undefined, flags: DelFlags): DeleteRangeRequest {
+  // A shell passes an empty value for a variable that is not set.
+  if (key.length === 0 && flags.prefix === true)
+    fail("badArguments", 'the prefix is empty, so this would delete all keys. To do that, use `del "" --from-key`');
   return deleteRequest(key, { ...rangeSelection("del", rangeEnd, flags), prevKv: flags.prevKv });
 }

@@ -2,6 +2,7 @@
  * The local proxy for the web UI (`quorate ui`). It helps if the browser does not have the cluster's certificates. It
  * also works for a real etcd, which has no web UI of its own.
  */
+import { randomBytes, timingSafeEqual } from "node:crypto";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
 import { endpointUrl } from "../../client/addresses.ts";
@@ -38,8 +39,22 @@ const MAX_FRAME_BYTES = 1 << 30;
  */
 const MAX_EARLY_FRAMES = 4;
 
-/** Listens on the loopback address. Quorate members decide what the web UI may do, by their `ui` option. */
+/**
+ * Returns the listener, whose `url` is that of the page. Every user of this machine can reach the port, so the page has a
+ * random path, and all other paths are rejected.
+ */
 export async function serveUi(options: UiProxyOptions): Promise<Listener> {
+  const base = Buffer.from(`/${randomBytes(16).toString("hex")}/ui/`);
+  const isAllowedPath = (path: string): boolean => {
+    const start = Buffer.from(path).subarray(0, base.length);
+    return start.length === base.length && timingSafeEqual(start, base);
+  };
+  const listener = await listen(options, isAllowedPath);
+  return { url: `${listener.url.replace("ws:", "http:")}${base}`, close: () => listener.close() };
+}
+
+/** Listens on the loopback address. Quorate members decide what the web UI may do, by their `ui` option. */
+async function listen(options: UiProxyOptions, isAllowedPath: (path: string) => boolean): Promise<Listener> {
   const { endpoints, tls: given, port, dialTimeoutMs, login, tokenOf } = options;
   const tls = given === undefined ? undefined : await openClientTls(given, silent);
   const network = new WebSocketNetwork({ tls });
@@ -50,9 +65,17 @@ export async function serveUi(options: UiProxyOptions): Promise<Listener> {
   const here = { members: () => [], userName: () => undefined, log: silent };
   const isEtcd = await isEtcdCluster(endpoints, tls, dialTimeoutMs);
   const user = login?.username;
-  const uiEndpoint = new UiEndpoint(here, { ui: "edit", listenClientUrl: url, loadUi, isEtcd, user });
+  const uiEndpoint = new UiEndpoint(here, {
+    ui: "edit",
+    listenClientUrl: url,
+    loadUi,
+    isEtcd,
+    user,
+    isAllowedPath,
+    endpoints,
+  });
   const onRequest = (exchange: HttpExchange): void => {
-    if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "the web UI is at /ui/\n"));
+    if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "not found\n"));
   };
   if (isEtcd) {
     const host = await EtcdUiBackend.open({ endpoints, tls, dialTimeoutMs, login });

@@ -46,10 +46,8 @@ export function jwtReader(file: string, { audience, issuer }: ExpectedClaims = {
     const content = readFileSync(file);
     const text = textOf(content);
     // A secret may also be random bytes, which count as they are.
-    const written = Buffer.from(text);
-    const keys = text.match(PEM)?.map(publicKey) ?? [
-      secretKey(isUtf8(content) || isAscii(written) ? written : content),
-    ];
+    const isText = isUtf8(content) || isAscii(Buffer.from(text));
+    const keys = text.match(PEM)?.map(publicKey) ?? [secretKey(isText ? Buffer.from(text.trimEnd()) : content)];
     verifiers = keys.map((key) => createVerifier({ ...key, ...checks }));
   } catch (cause) {
     throw badConfig(`${file} has no key for JSON Web Tokens: ${messageOf(cause)}`, cause);

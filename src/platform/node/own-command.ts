@@ -4,6 +4,7 @@
  */
 import { existsSync } from "node:fs";
 import { delimiter, dirname, join, resolve } from "node:path";
+import { posixWord } from "../../base/shell-word.ts";
 import { isWindows } from "./windows.ts";
 
 export interface OwnCommand {
@@ -40,7 +41,7 @@ export function runnableAnywhere(command: string): string {
 /** Quotes a word for a shell. On Windows, only double quotes work in cmd.exe, PowerShell and Git Bash alike. */
 export function quoted(path: string): string {
   if (isWindows) return /^[\w./:-]+$/.test(path) ? path : `"${path}"`;
-  return /^[\w./:@%+=,-]+$/.test(path) ? path : `'${path.replaceAll("'", "'\\''")}'`;
+  return posixWord(path);
 }
 
 function projectDir(): string | undefined {

@@ -26,6 +26,10 @@ export interface UiOptions {
   readonly isEtcd?: boolean | undefined;
   /** The user who authenticated before the web UI was opened. */
   readonly user?: string | undefined;
+  /** Every request for another path is rejected, also one that is not for the web UI. Default: all paths are allowed. */
+  readonly isAllowedPath?: ((path: string) => boolean) | undefined;
+  /** For the commands that the web UI shows, if its own address is not that of a member. */
+  readonly endpoints?: readonly string[] | undefined;
 }
 
 /**
@@ -66,6 +70,7 @@ export class UiEndpoint {
    * host name must also be known here.
    */
   readonly checkOrigin = ({ path, origin, host = "", secure }: BrowserRequest): string | true | undefined => {
+    if (this.#options.isAllowedPath?.(path) === false) return "open the address that `quorate ui` has printed";
     if (!isUiPath(path)) return undefined;
     if (this.#mode === "off") return "this member serves no web UI";
     const { allowedOrigins = [] } = this.#options;
@@ -146,6 +151,7 @@ function sendUiFile(exchange: HttpExchange, file: UiFile | undefined, mode: UiMo
     "quorate-version": VERSION,
     ...(options.isEtcd === true ? { "quorate-store": "etcd" } : {}),
     ...(options.user === undefined ? {} : { "quorate-user": encodeURIComponent(options.user) }),
+    ...(options.endpoints === undefined ? {} : { "quorate-endpoints": encodeURIComponent(options.endpoints.join()) }),
     "content-length": String(html.length),
     "content-security-policy": `default-src 'none'; ${file.policy}; img-src data:; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'`,
     "cache-control": "no-cache",

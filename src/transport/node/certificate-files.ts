@@ -112,6 +112,9 @@ export class CertificateFiles {
     try {
       const expiries = (pem.cert?.match(PEM) ?? []).map((each) => Date.parse(new X509Certificate(each).validTo));
       const expiresAt = expiries.length === 0 ? undefined : Math.min(...expiries);
+      // Node.js takes an empty certificate or key for none, and then each handshake fails.
+      if (pem.cert?.trim() === "") throw new Error(`no certificate in ${certFile}`);
+      if (pem.key?.trim() === "") throw new Error(`no key in ${keyFile}`);
       // Check `trustedCaFile` here. OpenSSL would accept a file without certificates, and then trust nobody. It would
       // also accept a truncated file.
       const authorities = pem.ca?.match(PEM)?.length ?? 0;

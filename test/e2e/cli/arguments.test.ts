@@ -106,7 +106,8 @@ test.each(FORMATS)("a command that accepts the format %s can print its result in
   const lease = formatId((await client.lease.grant(60)).id);
   vi.spyOn(process.stdout, "write").mockReturnValue(true);
   vi.spyOn(process.stderr, "write").mockReturnValue(true);
-  vi.spyOn(process, "stdin", "get").mockImplementation(() => Readable.from([Buffer.from("\n\n\n")]) as never);
+  let input = "";
+  vi.spyOn(process, "stdin", "get").mockImplementation(() => Readable.from([Buffer.from(input)]) as never);
   onTestFinished(() => void vi.restoreAllMocks());
 
   const failed: string[] = [];
@@ -116,6 +117,7 @@ test.each(FORMATS)("a command that accepts the format %s can print its result in
       .replace("LEASE", lease)
       .replace("LEARNER", formatId(learner?.id ?? 0n))
       .split(" ");
+    input = line === "txn" ? "\n\n\n" : "a password\n";
     const program = await buildProgram(words);
     let isAccepted = false;
     program.hook("preAction", () => void (isAccepted = true));
@@ -235,6 +237,23 @@ describe("bad arguments print a one-line error and change nothing", () => {
     ["an empty secret file", ["bootstrap", "a:1", "--secret-file", ""], 128, "--secret-file <file> is empty"],
     ["an empty file to restore", ["snapshot", "restore", ""], 128, "the argument <file> is empty"],
     ["an empty backup URL", ["server", "--backup-url", ""], 128, "--backup-url <url> is empty"],
+    ["an empty secret file to recover", ["recover", "file:a", "--secret-file", ""], 128, "<file> is empty"],
+    ["an empty directory of a server", ["server", "--data-dir", ""], 128, "<dir> is empty"],
+    ["an empty directory of a cluster", ["cluster", "--dir", ""], 128, "<dir> is empty"],
+    ["a directory with a line end", ["cluster", "--dir", "data\r"], 128, 'line end at one end: "data\\r"'],
+    ["a backup URL with quotes", ["snapshot", "list", 'file:"/backups"'], 128, "has a quote"],
+    ["an empty prefix to delete", ["del", "", "--prefix"], 128, "--from-key"],
+    [
+      "an empty prefix to replace",
+      ["mirror", "--from=a:1", "--to=b:1", "--prefix=", "--replace"],
+      128,
+      "omit --prefix",
+    ],
+    ["an empty password", ["user", "add", "root:"], 128, "--no-password"],
+    ["an empty password on stdin", ["user", "add", "root", "--interactive=false"], 128, "--no-password"],
+    ["an empty new password", ["user", "passwd", "root", "--interactive=false"], 128, "the password is empty"],
+    ["a mistyped flag with a password", ["get", "a", "--pasword=secret"], 128, "unknown option '--pasword'"],
+    ["an argument with a control character", ["member", "remove", "\x1b[31m"], 128, "(\\u001b[31m)"],
     ["too many nodes", ["cluster", "--nodes", "50"], 128, "from 1 to 9"],
   ];
 
@@ -381,13 +400,4 @@ test("`version` prints the quorate and API versions", async () => {
     code: 0,
     stdout: expect.stringMatching(/^quorate version: \d+\.\d+\.\d+\+[\w.]+\nAPI version: /),
   });
-});
-
-test("`recover` needs no secret file with a backup URL, so an empty one is an error only with a peer address", async () => {
-  const recover = async (address: string): Promise<unknown> => {
-    const words = ["recover", address, "--secret-file", ""];
-    return (await buildProgram(words)).parseAsync(words, { from: "user" });
-  };
-  await expect(recover(`file:${temporaryDir()}`)).rejects.toThrow("the backup target is empty");
-  await expect(recover("127.0.0.1:1")).rejects.toThrow("--secret-file <file> is empty");
 });

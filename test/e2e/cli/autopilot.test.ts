@@ -20,6 +20,8 @@ test("replicas wait for `quorate bootstrap`, and SIGTERM hands the vote to a sta
   const [a, b] = [replica("a", 0), replica("b", 2)];
   await a.until(({ stdout }) => stdout.includes(`bootstrap ${url(1)}`));
   expect((await quorate(["bootstrap", url(1)])).stderr).toContain("requires a cluster secret");
+  writeFileSync(join(dir, "other"), "another secret\n");
+  expect((await quorate(["bootstrap", url(1), "--secret-file", join(dir, "other")])).stderr).toContain("line end");
   expect(await quorate(["bootstrap", url(1), ...secret])).toMatchObject({ code: 0 });
   await b.until(({ stdout }) => stdout.includes('"event":"ready","role":"standby"'));
   expect((await quorate(["bootstrap", url(3), ...secret])).stderr).toContain("b belongs to cluster");

@@ -129,7 +129,9 @@ test("a short run rejects a prefix with existing keys, prints a verdict and clea
   expect(await check("--prefix", "taken/")).toEqual({
     code: 3,
     stdout: "",
-    stderr: `Error: prefix "taken/" has keys. Delete with 'quorate del --prefix taken/' first\n`,
+    stderr: expect.stringMatching(
+      /^Error: prefix "taken\/" has keys\. Delete with `.*quorate del --prefix taken\/` first\n$/,
+    ),
   });
 
   const ran = await check("--load", "s", "--prefix", "mine/", "--auto-compact", "--auto-defrag");

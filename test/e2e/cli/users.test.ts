@@ -1,10 +1,13 @@
 /** `quorate auth`, `user` and `role` print etcdctl's output. */
 
 import { readFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { expect, test } from "vitest";
+import { deferred } from "../../../src/base/deferred.ts";
 import { Node } from "../../../src/embed/node.ts";
 import { quorate, start } from "../../support/cli.ts";
 import { jwtKeyFile, tokenOf } from "../../support/jwt.ts";
+import { listen } from "../../support/listen.ts";
 import { memberWithAnn, PASSWORD } from "../../support/users.ts";
 
 test("manages users, roles and permissions, and enables and disables authentication", async () => {
@@ -92,6 +95,23 @@ test("a password may end with a line break, and `ps` does not show it", async ()
   const shown = readFileSync(`/proc/${watch.child.pid}/cmdline`, "utf8");
   expect(shown).toContain("watch shop/1");
   expect(shown).not.toContain(PASSWORD);
+});
+
+test.for([
+  ["watch", "a", "--auth-jwt-token", "first-secret"],
+  ["mirror", "--from", "AT", "--to", "AT", "--user", "a:first-secret", "--to-user", "b:second-secret"],
+  ["user", "add", "a:first-secret", "--user", "root", "--password", "second-secret"],
+  ["user", "add", "a", "--new-user-password=first-secret"],
+])("`ps` shows no secret of %s %s %s", async (args) => {
+  const connected = deferred<void>();
+  const at = `127.0.0.1:${await listen(createServer(() => connected.resolve()))}`;
+  const patient = ["--endpoints", at, "--dial-timeout", "1m", "--command-timeout", "1m"];
+  const running = start([...args.map((word) => word.replace("AT", at)), ...patient]);
+  await connected.promise;
+  const shown = readFileSync(`/proc/${running.child.pid}/cmdline`, "utf8");
+  running.kill("SIGKILL");
+  expect(shown).toContain("***");
+  expect(shown).not.toContain("-secret");
 });
 
 test("granting `shop/*` or `shop/` warns that this is a single key", async () => {

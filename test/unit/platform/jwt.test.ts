@@ -98,7 +98,7 @@ test.each([
   expect(readerOf(SECRET, expected)(signedClaims(claims))).toEqual(isAccepted ? claims : undefined);
 });
 
-test.each(["\n", "\r\n", ""])("a secret excludes its line ending (%j)", (end) => {
+test.each(["\n", "\r\n", "", "\n\n", " \n"])("a secret excludes the white space at its end (%j)", (end) => {
   const secret = "a secret of at least thirty-two bytes";
   const by = (content: Buffer): Buffer => createHmac("sha256", secret).update(content).digest();
   expect(readerOf(secret + end)(signed({ alg: "HS256" }, by))).toEqual(CLAIMS);
@@ -130,6 +130,7 @@ test("rejects a token that the key did not sign with its own algorithm", () => {
 test.each([
   ["a private key", ed.privateKey.export({ type: "pkcs8", format: "pem" }).toString(), /only the public one/],
   ["a short secret", "secret\n", /32 bytes/],
+  ["a blank secret", " ".repeat(64), /32 bytes/],
   ["a key of another kind", pemOf(generateKeyPairSync("x25519").publicKey), /x25519/],
   ["a broken key", "-----BEGIN PUBLIC KEY-----\nAA==\n-----END PUBLIC KEY-----", /no key for JSON Web Tokens/],
   // If a public key counted as an HMAC secret, anyone who knows it could sign tokens.

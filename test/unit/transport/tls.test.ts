@@ -531,6 +531,16 @@ test("invalid certificates are parsed once, and not for each handshake", () => {
   }
 });
 
+test.each(["certFile", "keyFile", "trustedCaFile"] as const)("an empty %s replaces no good one", (name) => {
+  const files = { ...certs.member, [name]: `${certs.dir}/emptied-${name}` };
+  copyFileSync(certs.member[name], files[name]);
+  const credentials = new CertificateFiles(files, silent);
+  const before = credentials.current;
+  fs.truncateSync(files[name]);
+  expect(credentials.current).toBe(before);
+  expect(() => new CertificateFiles(files, silent)).toThrow(/cannot use .*: no (key|certificate) in/);
+});
+
 test("retries files that could not be read, even if they are unchanged", () => {
   const file = `${certs.dir}/moved.crt`;
   copyFileSync(`${certs.dir}/ca.crt`, file);

@@ -1,0 +1,62 @@
+/** What a variable or a file does to an option: quotes, line ends, and numbers instead of text. */
+import { execFileSync } from "node:child_process";
+import { mkdirSync, readdirSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { posixWord, shellWord } from "../../src/base/shell-word.ts";
+import { connect, listBackups, Node, restoreSnapshot } from "../../src/index.ts";
+import { temporaryDir } from "../support/directory.ts";
+
+const refusal = (message: RegExp) => ({ code: "BAD_CONFIG", message: expect.stringMatching(message) });
+
+test.for(["PATH\r", "PATH\n", "PATH ", " PATH", '"PATH"', "'PATH'"])("the path %j is refused", async (form) => {
+  const parent = temporaryDir();
+  const odd = form.replace("PATH", join(parent, "data"));
+  await expect(Node.open({ dir: odd })).rejects.toMatchObject(refusal(/dir has a quote.*character$/));
+  await expect(restoreSnapshot({ file: "a.snap", dir: odd })).rejects.toMatchObject(refusal(/dir has a quote/));
+  for (const url of [`file:${odd}`, form.replace("PATH", `file:${parent}/backups`)]) {
+    await expect(Node.open({ backup: { url } })).rejects.toMatchObject(refusal(/backup.url has a quote/));
+    await expect(listBackups(url)).rejects.toMatchObject(refusal(/url has a quote/));
+  }
+  expect(readdirSync(parent)).toEqual([]);
+});
+
+test("if data exists under the odd name, the error says how to move it", async () => {
+  const dir = join(temporaryDir(), "data");
+  mkdirSync(`${dir} `);
+  const error = { message: expect.stringContaining(`move the contents of '${dir} ' to ${dir} `) };
+  await expect(Node.open({ dir: `${dir} ` })).rejects.toMatchObject(error);
+  await expect(Node.open({ backup: { url: `file:${dir} ` } })).rejects.toMatchObject(error);
+});
+
+test("a path may have quotes and spaces inside", async () => {
+  await using node = await Node.open({ dir: join(temporaryDir(), "Ada's data") });
+  expect(await node.client().getText("a")).toBeUndefined();
+});
+
+test.for(["", "\n", "\r\n", " ", '""', "''\n"])("the cluster secret %j is refused", async (secret) => {
+  await expect(Node.open({ secret })).rejects.toMatchObject(refusal(/secret must be text that is not blank/));
+});
+
+test("an error about an option does not quote a secret", async () => {
+  const secret = 73915528 as never;
+  const pem = `-----BEGIN PRIVATE KEY-----\n${secret}`;
+  const calls = [
+    connect({ username: "shop", password: secret }),
+    connect({ token: secret }),
+    connect({ tls: { certFile: "a.crt", keyFile: pem } }),
+    Node.open({ secret }),
+    Node.open({ join: { endpoints: "127.0.0.1:1", password: secret } }),
+    Node.open({ jwtKeyFile: pem }),
+  ];
+  const message = /^\D*(password|token|secret|File) must be \D*$/;
+  await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(refusal(message))));
+});
+
+test.for([posixWord, shellWord])("a shell reads the text of %o as one word", (quote) => {
+  const words = ["a", "", "web 2", "it's", 'a"b', "$HOME", "`id`", "a\\b", "[::1]:7400", "*", "a\n'\\\x1b\u0085b"];
+  const line = words.map((word) => quote(word)).join(" ");
+  expect(line).not.toMatch(/\p{Cc}/u);
+  const read = execFileSync("bash", ["-c", `printf '%s\\0' ${line}`], { encoding: "utf8" });
+  expect(read.split("\0").slice(0, -1)).toEqual(words);
+});
