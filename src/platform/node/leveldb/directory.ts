@@ -15,6 +15,7 @@ import { diskError } from "../disk-errors.ts";
 import type { DescriptorReserve } from "../fd-limit.ts";
 import { syncDirectory, syncFile } from "../files.ts";
 import { setImmediate } from "../real-time.ts";
+import { openKeepingLogs } from "./kept-logs.ts";
 import { LevelDbLog } from "./log.ts";
 import { type LevelStore, openStore } from "./store.ts";
 import { findTableCorruption, type VerifyOptions } from "./tables.ts";
@@ -58,10 +59,7 @@ export async function keepPrivate(directory: string): Promise<void> {
   await measure(directory);
 }
 
-/**
- * LevelDB would skip a log file that it cannot read, and then delete it
- * (findings/leveldb-deletes-a-log-that-it-cannot-open.sh).
- */
+/** A lasting error stops each start here. Otherwise each would copy the readable part of the log into one more table. */
 async function requireReadableLogs(directory: string): Promise<void> {
   for (const name of (await readdir(directory)).filter((each) => each.endsWith(".log"))) {
     await readFile(join(directory, name)).catch(async (error) => {
@@ -96,7 +94,9 @@ export async function openVerified(
   }
   if (!options.create && options.isNew !== true) await requireIntactTables(path, directory, options);
   if (!options.create) await requireReadableLogs(directory);
-  const store = await openStore(directory, { createIfMissing: false, writeBufferBytes });
+  const store = await openKeepingLogs(directory, () =>
+    openStore(directory, { createIfMissing: false, writeBufferBytes }),
+  );
   try {
     await keepPrivate(directory);
     // The data directory itself may be shared on purpose.

@@ -45,8 +45,12 @@ export interface Table {
   readonly last: Uint8Array;
 }
 
-/** By their numbers. */
-type Tables = ReadonlyMap<number, Table>;
+/** The files of a database, as its manifest names them. */
+interface Version {
+  /** By their numbers. */
+  readonly tables: Map<number, Table>;
+  logNumber: number;
+}
 
 /** Describes the first corruption found, if any. The database may be open. */
 export async function findTableCorruption(directory: string, options: VerifyOptions): Promise<string | undefined> {
@@ -54,12 +58,12 @@ export async function findTableCorruption(directory: string, options: VerifyOpti
   if (manifest === undefined) return undefined;
   // V8 would let dozens of megabytes of used buffers pile up, because this work allocates hardly any objects.
   const verifying = { ...options, buffer: Buffer.alloc(2 * SLICE_BYTES) };
-  for (const [number, table] of tablesOf(manifest)) {
+  for (const [number, table] of versionOf(manifest).tables) {
     const corruption = await corruptionOf(directory, table, verifying);
     if (corruption === undefined) continue;
     // If the database is open, LevelDB may have deleted the table meanwhile.
     const again = await readManifest(directory);
-    if (again !== undefined && tablesOf(again).has(number)) return corruption;
+    if (again !== undefined && versionOf(again).tables.has(number)) return corruption;
   }
   return undefined;
 }
@@ -68,9 +72,19 @@ export async function findTableCorruption(directory: string, options: VerifyOpti
 export async function readTables(directory: string): Promise<Table[]> {
   const manifest = await readManifest(directory);
   if (manifest === undefined) throw new Error("the manifest cannot be read");
-  const tables = new Map<number, Table>();
-  for (const edit of logRecords(manifest)) applyEdit(edit, tables);
-  return [...tables.values()];
+  const version: Version = { tables: new Map(), logNumber: 0 };
+  for (const edit of logRecords(manifest)) applyEdit(edit, version);
+  return [...version.tables.values()];
+}
+
+/** The number of the oldest log whose records are in no table. 0 if the manifest cannot be read: LevelDB then reports why. */
+export async function readLogNumber(directory: string): Promise<number> {
+  const manifest = await readManifest(directory);
+  return manifest === undefined ? 0 : versionOf(manifest).logNumber;
+}
+
+export function fileName(number: number, extension: string): string {
+  return `${String(number).padStart(6, "0")}.${extension}`;
 }
 
 async function readManifest(directory: string): Promise<Buffer | undefined> {
@@ -84,15 +98,15 @@ async function readManifest(directory: string): Promise<Buffer | undefined> {
   }
 }
 
-/** Returns the tables that the readable part of the manifest names. */
-function tablesOf(manifest: Uint8Array): Tables {
-  const tables = new Map<number, Table>();
+/** Returns what the readable part of the manifest says. */
+function versionOf(manifest: Uint8Array): Version {
+  const version: Version = { tables: new Map(), logNumber: 0 };
   try {
-    for (const edit of logRecords(manifest)) applyEdit(edit, tables);
+    for (const edit of logRecords(manifest)) applyEdit(edit, version);
   } catch {
     // LevelDB itself rejects a corrupt manifest, and reports why.
   }
-  return tables;
+  return version;
 }
 
 function* logRecords(log: Uint8Array): Generator<Uint8Array> {
@@ -116,7 +130,8 @@ function* logRecords(log: Uint8Array): Generator<Uint8Array> {
   }
 }
 
-function applyEdit(edit: Uint8Array, tables: Map<number, Table>): void {
+function applyEdit(edit: Uint8Array, version: Version): void {
+  const { tables } = version;
   const reader = new SliceReader(edit);
   while (!reader.ended) {
     const tag = reader.number();
@@ -124,7 +139,9 @@ function applyEdit(edit: Uint8Array, tables: Map<number, Table>): void {
       case 1: // comparator
         reader.skip(reader.number());
         break;
-      case 2: // log number
+      case 2:
+        version.logNumber = reader.number();
+        break;
       case 3: // next file number
       case 4: // last sequence
       case 9: // previous log number
@@ -144,7 +161,7 @@ function applyEdit(edit: Uint8Array, tables: Map<number, Table>): void {
         const size = reader.number();
         const first = reader.take(reader.number()).subarray(0, -KEY_SUFFIX_BYTES);
         const last = reader.take(reader.number()).subarray(0, -KEY_SUFFIX_BYTES);
-        tables.set(number, { name: `${String(number).padStart(6, "0")}.ldb`, size, first, last });
+        tables.set(number, { name: fileName(number, "ldb"), size, first, last });
         break;
       }
       default:
