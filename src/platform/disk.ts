@@ -113,6 +113,8 @@ export type KeyRange = Required<Pick<RangeOptions, "gte" | "lt">>;
 
 /** A file that is written in place. */
 export interface DiskFile {
+  /** Set if a database's synced writes stay in the drive's cache until this file's `sync` flushes that cache, as on macOS. */
+  readonly mustFlushDrive?: boolean;
   /** The whole file, or a part of it, in a new buffer. It is shorter than `length` if the file ends before. */
   read(part?: { readonly position: number; readonly length: number }): Promise<Uint8Array>;
   write(position: number, bytes: Uint8Array): Promise<void>;

@@ -102,11 +102,16 @@ export class Driver {
   /** Starts a campaign shortly after the connection to the leader closed. */
   #campaignTimer: Timer | undefined;
   #lastTickAt: number;
+  /** If the ticker has not run by this time, the event loop is blocked, or the process is paused. */
+  #tickerLateAt = Infinity;
+  /** The sum of these pauses, up to when the ticker was set. */
+  #pausedMs = 0;
   #scheduled = false;
   /** The message loop is running. It continues until the core has no more work. */
   #pumping = false;
   /** The disk loop is running. After a failed write this stays true, so that no other write follows. */
   #writing = false;
+  /** In the time of `#withoutPauses`. */
   #writeStartedAt = 0;
   #slowWriteReported = false;
   #lastWriteMs = 0;
@@ -433,13 +438,15 @@ export class Driver {
       const seenMembers = waiters.flatMap(({ id }) => (id === undefined ? [] : [id]));
       if (batch?.truncateFrom !== undefined)
         log.info({ from: batch.truncateFrom }, "truncated conflicting log entries");
-      this.#writeStartedAt = clock.now();
+      this.#writeStartedAt = this.#withoutPauses(clock.now());
       const stateNumber = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
       const hardState = wal.durableHardState;
       const record = batch ?? { hardState, truncateFrom: undefined, entries: [], install: undefined };
       await wal.append(record, { stateNumber, seenMembers });
+      // No other member needs to have these entries. So their loss must stop the next start, and not pass unnoticed.
+      if (raft.conf.voters.length === 1) await wal.tailWritten;
       if (this.#stopped) return;
-      this.#lastWriteMs = clock.now() - this.#writeStartedAt;
+      this.#lastWriteMs = this.#writingMs(clock.now());
       this.#reportIfSlow(this.#lastWriteMs);
       this.#slowWriteReported = false;
       this.#batchDelay.onWritten(this.#lastWriteMs);
@@ -481,7 +488,7 @@ export class Driver {
   get #isLeaderWaitingForDisk(): boolean {
     if (!this.#writing || this.#leading === undefined) return false;
     const { raft, clock, tickMs } = this.#options;
-    const isSlow = Math.max(this.#lastWriteMs, clock.now() - this.#writeStartedAt) >= tickMs;
+    const isSlow = Math.max(this.#lastWriteMs, this.#writingMs(clock.now())) >= tickMs;
     return isSlow || this.#outbox.length > 0 || raft.holdsAppends;
   }
 
@@ -489,7 +496,21 @@ export class Driver {
     const { clock, tickMs } = this.#options;
     this.#ticker?.cancel();
     this.#sleepTicks = ticks;
-    this.#ticker = clock.after(this.#lastTickAt + ticks * tickMs - clock.now(), () => this.#onTimer());
+    const now = clock.now();
+    const dueAt = this.#lastTickAt + ticks * tickMs;
+    this.#pausedMs = now - this.#withoutPauses(now);
+    this.#tickerLateAt = Math.max(now, dueAt) + tickMs;
+    this.#ticker = clock.after(dueAt - now, () => this.#onTimer());
+  }
+
+  /** A time that stands still while the ticker is late. */
+  #withoutPauses(now: number): number {
+    return Math.min(now, this.#tickerLateAt) - this.#pausedMs;
+  }
+
+  /** The age of the write in flight, or 0. A pause does not count, because the disk may have completed the write long ago. */
+  #writingMs(now: number): number {
+    return this.#writing ? this.#withoutPauses(now) - this.#writeStartedAt : 0;
   }
 
   #onTimer(): void {
@@ -573,7 +594,7 @@ export class Driver {
   /** Reports a write that stalls. A leader whose disk hangs or limps transfers its leadership (design section 4). */
   #checkSlowDisk(now: number): void {
     const { raft, log } = this.#options;
-    const writingMs = this.#writing ? now - this.#writeStartedAt : 0;
+    const writingMs = this.#writingMs(now);
     this.#reportIfSlow(writingMs);
     if (this.#leading === undefined) return;
     const { detector, slowLeader } = this.#leading;

@@ -88,11 +88,24 @@ export class Tail {
 
   sync(): Promise<void> {
     return this.#queue(async () => {
-      if (!this.#dirty) return;
-      await this.#file.sync();
-      this.#dirty = false;
-      this.#writeSlot = this.#writeSlot === 0 ? 1 : 0;
+      if (this.#dirty) await this.#sync();
     });
+  }
+
+  /** Whether a synced record is durable only after `flushDrive`. */
+  get mustFlushDrive(): boolean {
+    return this.#file.mustFlushDrive === true;
+  }
+
+  /** Like `sync`, but also without a new mark. */
+  flushDrive(): Promise<void> {
+    return this.#queue(() => this.#sync());
+  }
+
+  async #sync(): Promise<void> {
+    await this.#file.sync();
+    if (this.#dirty) this.#writeSlot = this.#writeSlot === 0 ? 1 : 0;
+    this.#dirty = false;
   }
 
   async close(): Promise<void> {

@@ -3,8 +3,9 @@
  * the file `tail` gets the record's number. Entries are read from disk only at the start. While the member runs, the
  * Raft core has them in memory. But the state reads its large values from the segments (the value log, value-log.ts).
  *
- * An append does not wait until `tail` has its number, because that would make the put of a single caller a tenth
- * slower. It waits for the number of the previous record. So `tail` is at most one record behind.
+ * An append does not wait until `tail` has its number, because that would make the put of a single caller a fifth
+ * slower. It waits for the number of the previous record. So `tail` is at most one record behind. A sole voter has the
+ * only copy of its entries, so it also awaits `tailWritten`.
  *
  * Every record has the whole hard state. So recovery starts at the record with the first entry that is still in the
  * log, or at the newest record if the log is empty. If a member that was seen with data (`seenMembers`) is listed only in
@@ -113,7 +114,6 @@ export class Wal {
   /** Seen member -> the entry with whose compaction it is forgotten. */
   readonly #forgetAt = new Map<MemberId, LogIndex>();
   #writing: Promise<void> | undefined;
-  /** Resolves when `tail` names the newest record. */
   #tailWritten: Promise<void> = Promise.resolve();
   #collecting: Promise<void> | undefined;
   #failure: unknown;
@@ -150,6 +150,11 @@ export class Wal {
   /** The last entry of the log, as of the same record. */
   get durableIndex(): LogIndex {
     return this.#durableIndex;
+  }
+
+  /** Resolves when `tail` names the newest record. From then on, a start after a crash detects the loss of that record. */
+  get tailWritten(): Promise<void> {
+    return this.#tailWritten;
   }
 
   /**
@@ -344,6 +349,8 @@ export class Wal {
       state.crc = crc;
       const startedAt = this.#clock?.now() ?? 0;
       const segment = await this.#segments.append(state.number, key, bytes);
+      // Flush before `tail` names the record. Otherwise a power loss could keep only the mark, and the next start would fail.
+      if (this.#tail.mustFlushDrive) await this.#tail.flushDrive();
       this.#durableHardState = record.hardState;
       this.#durableIndex = state.last.index;
       if (this.#clock !== undefined) this.onFsync?.((this.#clock.now() - startedAt) / 1000);

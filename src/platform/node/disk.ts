@@ -32,6 +32,8 @@ async function restoreOwnership(directory: string): Promise<void> {
 }
 
 class NodeFile implements DiskFile {
+  /** On macOS, Node.js syncs with `F_FULLFSYNC`, and LevelDB only with `fsync`. */
+  readonly mustFlushDrive: boolean = process.platform === "darwin";
   readonly #fd: number;
   readonly #path: string;
   #closed = false;
@@ -263,14 +265,8 @@ export class NodeDisk implements Disk {
       // Only warn, like etcd: the directory may be shared on purpose.
       this.#log.warn({ path: this.#root }, "other users can access the data directory: restrict it with chmod 700");
     }
-    // Node.js cannot detect the file system type on Windows.
-    if (isWindows) return;
-    if (process.platform === "darwin") {
-      const risk =
-        "on macOS, fsync does not flush the drive's cache: acknowledged writes may be missing after a power loss (docs/operations/platforms.md)";
-      this.#log.warn({ path: this.#root }, risk);
-      return;
-    }
+    // Node.js cannot detect the file system type on Windows and macOS.
+    if (isWindows || process.platform === "darwin") return;
     if (isInContainer(this.#root, await readFile("/proc/self/mountinfo", "utf8").catch(() => ""))) {
       const advice = "the data is deleted with this container: put the data directory on a named volume";
       this.#log.warn({ path: this.#root }, advice);

@@ -66,9 +66,9 @@ describe.skipIf(process.platform !== "linux")("on Windows", () => {
 });
 
 test.skipIf(process.platform !== "linux")(
-  "on macOS, a member warns that fsync leaves data in the drive's cache",
+  "on macOS, a member flushes the drive's cache for each write, before tail names it",
   async () => {
-    const { stdout } = await step("backup", { PLATFORM: "darwin" });
-    expect(stdout).toMatch(/^on macOS, fsync does not flush the drive's cache.*\nhello\n$/);
+    const { stdout } = await step("puts", { PLATFORM: "darwin" });
+    expect(stdout).toMatch(/^((sync )+write (sync )*acknowledged\n){3}$/);
   },
 );

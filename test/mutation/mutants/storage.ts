@@ -2,6 +2,42 @@ import { descriptors, KV_CRASH, type Mutant, pinned, REAL_SHORTAGE, SIMULATED_SH
 
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
+    id: "s-sole-voter-before-tail",
+    what: "a sole voter acknowledges a record that tail does not name yet",
+    edits: [{ in: "Driver.#persist", find: "raft.conf.voters.length === 1", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "delays a sole voter" },
+  },
+  {
+    id: "s-cluster-waits-for-tail",
+    what: "each write of a cluster waits for tail",
+    edits: [{ in: "Driver.#persist", find: "raft.conf.voters.length === 1", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "does not delay an acknowledgement" },
+  },
+  {
+    id: "s-pause-is-a-slow-write",
+    what: "a blocked event loop counts as a slow fsync",
+    edits: [{ in: "Driver.#withoutPauses", find: "Math.min(now, this.#tickerLateAt)", replace: "now" }],
+    probe: { kind: "rule", file: "test/unit/raft-host/driver.test.ts", name: "is no slow write" },
+  },
+  {
+    id: "s-skipped-log-not-kept",
+    what: "a log that LevelDB has skipped is lost after a crash",
+    edits: [
+      {
+        in: "openKeepingLogs",
+        find: "await settleKept(directory);\n  let store",
+        replace: "await removeKept(directory);\n  let store",
+      },
+    ],
+    probe: { kind: "rule", file: "test/unit/platform/leveldb-kept-logs.test.ts", name: "a crash before the check" },
+  },
+  {
+    id: "s-obsolete-log-kept",
+    what: "a log that is in the tables already is read again, over newer writes",
+    edits: [{ in: "keepLogs", find: "number < first", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/platform/leveldb-kept-logs.test.ts", name: "does not come back" },
+  },
+  {
     id: "s-index-in-its-own-batch",
     catalogue: ["B45"],
     what: "the applied index is written in a batch of its own, behind the data",

@@ -161,6 +161,65 @@ test("a slow write is counted even if it ends before the driver wakes up again",
   expect(member.driver.slowWrites).toBe(1);
 });
 
+describe("a blocked event loop", () => {
+  test("is no slow write", async () => {
+    const member = await RaftHostFixture.open(1);
+    await member.lead();
+    await member.done("a");
+    const put = member.put("b");
+    await member.world.until(() => put.proposal.group !== undefined, 100);
+    await member.block(1_500);
+    await member.world.settle(put.applied);
+    expect([member.driver.slowWrites, member.warnings]).toEqual([0, []]);
+  });
+
+  test("does not hide a write that is slow without it", async () => {
+    const member = await RaftHostFixture.open(1);
+    await member.lead();
+    member.disk.stall(true);
+    member.put("a");
+    await member.world.runFor(500);
+    await member.block(1_500);
+    await member.world.runFor(200);
+    expect(member.driver.slowWrites).toBe(0);
+    await member.world.runFor(600);
+    expect(member.driver.slowWrites).toBe(1);
+  });
+});
+
+describe("the write of tail", () => {
+  /** Stalls the disk once it begins to write `tail`. */
+  function stallAtTail({ disk }: RaftHostFixture): void {
+    disk.onStep = (_, path) => {
+      if (path === "tail") disk.stall(true);
+    };
+  }
+
+  test("delays a sole voter's response, because it has the only copy", async () => {
+    const member = await RaftHostFixture.open(1);
+    await member.lead();
+    const { index } = await member.done("a");
+    await member.world.runFor(1_000);
+    stallAtTail(member);
+    const put = member.put("b");
+    await member.world.runFor(50);
+    expect([member.dir.wal.durableIndex, member.applier.machine.applied.index]).toEqual([index + 1, index]);
+    member.disk.onStep = undefined;
+    member.disk.stall(false);
+    expect((await member.world.settle(put.applied)).index).toBe(index + 1);
+  });
+
+  test("does not delay an acknowledgement in a cluster", async () => {
+    const member = await RaftHostFixture.open(3);
+    member.driver.start();
+    await member.world.runFor(50);
+    stallAtTail(member);
+    member.hear(append(1));
+    await member.world.runFor(50);
+    expect(member.sentOfKind("appendResponse")).toMatchObject([{ index: 1, rejected: false }]);
+  });
+});
+
 describe("proposals that arrive while the leader writes", () => {
   /** The log positions of three puts, the first of which starts a write. */
   async function positionsOf(member: RaftHostFixture): Promise<(readonly [index: number, position: number])[]> {

@@ -202,6 +202,13 @@ export class RaftHostFixture {
     return this.world.settle(this.put(key, bytes).applied);
   }
 
+  /** Blocks the member's event loop. Its disk goes on. */
+  async block(ms: number): Promise<void> {
+    this.world.host("n1").pause();
+    await this.world.runFor(ms);
+    this.world.host("n1").resume();
+  }
+
   /** Makes a single member the leader. */
   async lead(): Promise<void> {
     this.driver.start();
