@@ -41,6 +41,8 @@ export class Progress {
   recentActive: boolean;
   /** The highest commit index that was sent to the member (A16). */
   sentCommit: number = 0;
+  /** The commit index that was last sent to the member for a read (R12). */
+  readCommit: number = 0;
   /** The last entry that the member has proposed. Its callers wait until the member learns of the commit. */
   proposed: number = 0;
   /** The newest read round that the member has acknowledged (R2). */

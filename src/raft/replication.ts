@@ -291,12 +291,17 @@ export function sendReadHeartbeats(core: CoreState): void {
  * Sends the commit index to a member whose read waits for it, even while the leader holds back appends (R12). An empty
  * append also commits entries that the member has not acknowledged yet, which a heartbeat cannot do (A14).
  *
+ * An earlier message with this index may be lost, and the member does not acknowledge it (A18). So the first read after
+ * a commit always gets the index.
+ *
  * A member in `probe` gets the commit index with the probe. It gets no heartbeat here, because each response would
  * repeat the probe, which may be large (F3).
  */
 export function sendCommitIndex(core: CoreState, to: MemberId): void {
   const peer = core.peer(to);
-  if (peer?.state === "replicate" && lacksCommit(core, peer)) sendOne(core, peer, true);
+  if (peer?.state !== "replicate" || (peer.readCommit === core.commit && !lacksCommit(core, peer))) return;
+  peer.readCommit = core.commit;
+  sendOne(core, peer, true);
 }
 
 /** Whether an empty append would raise the member's commit index (A16). */

@@ -26,6 +26,12 @@ const rule = (mutant: Mutant, file: string, name: string): Mutant => ({
 const SENDER_QUORUM = "quorumReached(core.peers, ({ id }) => Number(id === core.id || id === sender)) >= 1";
 
 export const RAFT_MUTANTS: readonly Mutant[] = [
+  {
+    id: "r12-lost-commit-not-repeated",
+    what: "a read waits for a heartbeat after a lost commit index",
+    edits: [{ in: "sendCommitIndex", find: "peer.readCommit === core.commit", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/raft/forwarded-reads.test.ts", name: "with the commit index was lost" },
+  },
   rule(
     core("a5-ack-last-index", "acknowledges its last entry instead of what the append proved", ["B20"], {
       in: "handleAppend",

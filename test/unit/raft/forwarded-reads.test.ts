@@ -67,6 +67,9 @@ describe("a deposed leader confirms no forwarded read", () => {
 describe("the leader responds at once", () => {
   test.each([2, 3])("to a follower among %i voters: one round trip, and two messages", (voters) => {
     const group = led({ voters, learners: 1 });
+    // The first read after a commit also gets the commit index (R12).
+    group.read(2);
+    expect(drain(group)).toEqual(["forwardRead", "readResponse", "append", "appendResponse"]);
     const ref = group.read(2);
     expect([deliverAll(group), deliverAll(group), group.network]).toEqual([["forwardRead"], ["readResponse"], []]);
     expect(group.reads.get(ref)).toEqual({ index: group.node(2).raft.status().commit });
@@ -155,7 +158,7 @@ describe("a late or duplicated request", () => {
     const completed = group.reads.size;
     group.heal();
     group.network.push(late, late);
-    expect([deliverAll(group), deliverAll(group)][1]).toEqual(["readResponse", "readResponse"]);
+    expect([deliverAll(group), deliverAll(group)][1]).toEqual(["readResponse", "append", "readResponse"]);
     expect(group.reads.size).toBe(completed);
     group.network.push(newer);
     group.settle();
@@ -198,6 +201,22 @@ describe("the sender learns the commit index with the response (R12)", () => {
     deliverAll(group);
     deliverAll(group);
     expect([group.reads.get(ref)?.index, follower.status().commit]).toEqual([commit, commit]);
+  });
+
+  test("after the message with the commit index was lost, and only with the first read", () => {
+    const group = led({ voters: 3 });
+    group.propose(1);
+    deliverAll(group);
+    for (const node of group.up) group.completeWrite(node);
+    deliverAll(group);
+    group.lose();
+    const follower = group.node(2).raft;
+    expect(follower.status().commit).toBe(2);
+    const ref = group.read(2);
+    drain(group);
+    expect([group.reads.get(ref)?.index, follower.status().commit]).toEqual([3, 3]);
+    group.read(2);
+    expect(drain(group)).toEqual(["forwardRead", "readResponse"]);
   });
 
   test("after a lost connection: the heartbeat that names the leader has carried it", () => {
