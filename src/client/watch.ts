@@ -2,7 +2,7 @@
 
 import { onceAborted } from "../base/abort.ts";
 import { exponentialBackoff } from "../base/backoff.ts";
-import { compareBytes, unshared } from "../base/bytes.ts";
+import { compareBytes, equalBytes, unshared } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
@@ -37,7 +37,7 @@ export interface WatchOptions extends RangeSelection {
    * is established.
    */
   readonly startRevision?: number | undefined;
-  /** Includes the previous key-value in each event. */
+  /** Includes the previous key-value in each event. If that key-value is compacted, the watch fails with `COMPACTED`. */
   readonly prevKv?: boolean | undefined;
   /** Filters out puts. */
   readonly noPut?: boolean | undefined;
@@ -89,10 +89,7 @@ export interface WatchEvent {
    * `modRevision`.
    */
   readonly kv: StoredKeyValue;
-  /**
-   * With `prevKv`: the key-value before the change. Absent if the key did not exist, or if its previous value is
-   * compacted.
-   */
+  /** With `prevKv`: the key-value before the change. Absent if the key did not exist. */
   readonly prevKv?: StoredKeyValue;
   /** Set if the key was deleted because its lease expired. */
   readonly expired?: true;
@@ -368,19 +365,9 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     }
     if (compactRevision !== 0) return;
     this.#isCompacted = false;
-    const rejection = this.#account?.rejection(response.events);
-    if (rejection !== undefined) {
-      // The same response may have smaller revisions before the one that is too large.
-      const last = response.events.at(-1)!.kv.modRevision;
-      const isEarlier = ({ kv }: { readonly kv: { readonly modRevision: number } }): boolean => kv.modRevision < last;
-      const earlier = this.#fragments
-        .filter(isEarlier)
-        .concat(response.events.filter(isEarlier).map((event) => this.#event(event)));
-      // The budget must not drop these events, because this watch never fetches them again.
-      this.#account?.close();
-      this.#account = undefined;
-      if (earlier.length > 0) this.#deliver(stream, response, earlier, bytes);
-      this.#finish(rejection, false);
+    const tooLarge = this.#account?.rejection(response.events);
+    if (tooLarge !== undefined) {
+      this.#failAt(response.events.at(-1)!.kv.modRevision, tooLarge, stream, response, bytes);
       return;
     }
     // Convert each fragment when it arrives. Otherwise a large revision would be in memory twice.
@@ -393,7 +380,23 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
       this.#account?.fragment(response.events, this.#reading !== undefined);
       return;
     }
-    this.#deliver(stream, response, this.#fragments.length > 0 ? this.#fragments.concat(received) : received, bytes);
+    const events = this.#fragments.length > 0 ? this.#fragments.concat(received) : received;
+    const incomplete = this.#request.prevKv === true ? firstLackingPrevKv(events) : undefined;
+    if (incomplete === undefined) this.#deliver(stream, response, events, bytes);
+    else this.#failAt(incomplete, prevKvCompacted(incomplete), stream, response, bytes);
+  }
+
+  /** Ends the watch at revision `at`, after the earlier revisions of the same response. */
+  #failAt(at: number, error: StoreError, stream: WatchStream, response: WireWatchResponse, bytes: number): void {
+    const isEarlier = ({ kv }: { readonly kv: { readonly modRevision: number } }): boolean => kv.modRevision < at;
+    const earlier = this.#fragments
+      .filter(isEarlier)
+      .concat(response.events.filter(isEarlier).map((event) => this.#event(event)));
+    // The budget must not drop these events, because this watch never fetches them again.
+    this.#account?.close();
+    this.#account = undefined;
+    if (earlier.length > 0) this.#deliver(stream, response, earlier, bytes);
+    this.#finish(error, false);
   }
 
   /** `events` are whole revisions, and include the buffered fragments. */
@@ -555,6 +558,29 @@ export function eventOf({ type, kv, prevKv, expired }: WireEvent): WatchEvent {
   if (prevKv !== undefined) event.prevKv = new StoredKeyValue(prevKv);
   if (expired === true) event.expired = true;
   return event;
+}
+
+/**
+ * The first revision that has changed an existing key, and whose event has no `prevKv`. Members omit a compacted one without
+ * an error, as etcd does. The change would then look like the creation of the key.
+ */
+function firstLackingPrevKv(events: readonly WatchEvent[]): number | undefined {
+  return events.find(({ type, kv, prevKv }, index) => {
+    if (prevKv !== undefined) return false;
+    if (type === "put") return kv.createRevision < kv.modRevision;
+    // A transaction may create a key, and delete it again.
+    for (let i = index - 1; events[i]?.kv.modRevision === kv.modRevision; i--) {
+      if (equalBytes(events[i]!.kv.key, kv.key)) return false;
+    }
+    return true;
+  })?.kv.modRevision;
+}
+
+function prevKvCompacted(at: number): StoreError {
+  return new StoreError("COMPACTED", {
+    message: `quorate: the values from before revision ${at} are compacted, so its events would lack their prevKv`,
+    details: { compactRevision: at + 1 },
+  });
 }
 
 /** The cancel reason that a member sends if the watch is not authorized, in etcd's format. */

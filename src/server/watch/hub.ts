@@ -17,8 +17,9 @@
  * etcd has two groups of watchers, `synced` and `unsynced`. Here too, a synced watcher has seen everything. The
  * unsynced ones are split into two lanes by where they read: `live` from memory, and `behind` from the database.
  */
-import { toByteString } from "../../base/bytes.ts";
+import { fromByteString, toByteString } from "../../base/bytes.ts";
 import { ERRORS } from "../../base/errors.ts";
+import { NO_KEY } from "../../kv/key-index.ts";
 import type { Budget, Slices } from "../../kv/time-slicing.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Random } from "../../platform/random.ts";
@@ -218,6 +219,8 @@ export class WatchHub {
    * client's request, or lost in a restore.
    */
   #floor: number;
+  /** The highest revision at which a client has compacted, as far as this member has seen since its start. */
+  #clientFloor = 0;
   /** Like `#compactionNotifyBelow`, but set by `notifyBelow`. It also applies to streams with `unrequestedProgress`. */
   #notifyBelow = 0;
   /** Watchers that were not checked since the last compaction or `notifyBelow`. */
@@ -287,6 +290,7 @@ export class WatchHub {
   /** A client has compacted at `revision`. It expects that watches of older revisions fail from now on, as on etcd. */
   raiseFloor(revision: number): void {
     this.#floor = Math.max(this.#floor, revision);
+    this.#clientFloor = Math.max(this.#clientFloor, revision);
   }
 
   /** A snapshot replaced the state. Each watcher keeps its next revision, or is canceled as compacted (B51). */
@@ -544,7 +548,7 @@ export class WatchHub {
       // Nothing is read here, but sending the batch costs time.
       lane.budget.left -= stepsToSend(cursor, batch);
       this.#deliver(cursor, batch);
-    } else if (cursor.next < store.compactRevision) {
+    } else if (cursor.next < store.compactRevision && !this.#startsAtKeptPut(cursor)) {
       const at = store.compactRevision;
       const slices = this.#skipCompacted(cursor, at, lane.budget);
       lane.reading = { cursor, revision: store.revision, slices, unpin: store.pin(at) };
@@ -557,7 +561,24 @@ export class WatchHub {
   }
 
   #mustCancel(cursor: Cursor): boolean {
-    return cursor.next < this.#source.store.compactRevision && !this.#mayResume(cursor);
+    return (
+      cursor.next < this.#source.store.compactRevision && !this.#mayResume(cursor) && !this.#startsAtKeptPut(cursor)
+    );
+  }
+
+  /**
+   * Whether the watcher of one key starts at the put that the compaction has kept. No later change of the key is lost then.
+   * The record itself proves that, so it also holds after a restart, a restore or a recovery.
+   */
+  #startsAtKeptPut({ selection, next, stream }: Cursor): boolean {
+    if (stream.options.skipsAutomaticCompactions !== true || !selection.span.single || next < this.#clientFloor)
+      return false;
+    const { keys, compactRevision } = this.#source.store;
+    const key = keys.find(fromByteString(selection.span.low));
+    const record = key === NO_KEY ? -1 : keys.findLive(key, compactRevision);
+    if (record < 0 || keys.mainOf(key, record) !== next) return false;
+    // The value before that put is gone.
+    return !selection.prevKv || keys.versionOf(key, record) === 1;
   }
 
   /** Whether the watcher may skip compacted revisions, provided that none of them changed its keys. */

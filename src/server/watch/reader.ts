@@ -78,8 +78,8 @@ const NARROW_KEYS = 1_024;
 const REVISIONS_PER_KEY = 4;
 
 /**
- * Protects the records that a read from revision `next` on needs from compaction, until `unpin` is called. `next` is
- * not compacted yet.
+ * Protects the records that a read from revision `next` on needs from compaction, until `unpin` is called. If `next` is
+ * compacted, the read finds only the records that the compaction has kept.
  */
 export function pinFor({ store }: WatchSource, next: number): { readonly pinned: number; readonly unpin: () => void } {
   const pinned = Math.max(next - 1, store.compactRevision);

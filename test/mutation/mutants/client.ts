@@ -31,6 +31,12 @@ const turns = (id: string, what: string, edit: Edit, name: string): Mutant => ({
 });
 
 export const CLIENT_MUTANTS: readonly Mutant[] = [
+  {
+    id: "watch-lacks-prev-kv",
+    what: "an event silently lacks a prevKv that is compacted",
+    edits: [{ in: "Watch.#receive", find: "this.#request.prevKv === true", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/client/watch.test.ts", name: "without its previous value" },
+  },
   turns(
     "unread-watch-takes-turn",
     "a watch that sends nothing uses up a turn",

@@ -449,3 +449,41 @@ test("a learner's rejection does not fail a watch whose voter comes back", async
   expect(streams).toHaveLength(2);
   await watch.close();
 });
+
+describe("with prevKv, from the revision of a compaction", () => {
+  async function watchAfter(change: (client: Client) => Promise<{ header: { revision: number } }>) {
+    const setting = await Fixture.open();
+    const { client } = setting;
+    await setting.put("k/old", "ada");
+    const { revision } = (await setting.settle(change(client))).header;
+    await setting.settle(client.compact(revision));
+    await setting.put("k/old", "later");
+    const from = (startRevision: number): Watch => client.watch("k/", { prefix: true, prevKv: true, startRevision });
+    return { setting, revision, from };
+  }
+
+  test.each([
+    ["a put", (client: Client) => client.put("k/old", "bob"), "4 put k/old=later was bob"],
+    ["a deletion", (client: Client) => client.delete("k/old"), "4 put k/old=later"],
+  ])("%s without its previous value fails the watch, which can go on after it", async (_, change, next) => {
+    const { setting, revision, from } = await watchAfter(change);
+    const error = await setting.failure(from(revision));
+    expect(error).toMatchObject({ code: "COMPACTED", details: { compactRevision: revision + 1 } });
+    expect(await setting.events(from(revision + 1), 1)).toEqual([next]);
+  });
+
+  test("a new key needs no previous value", async () => {
+    const { setting, revision, from } = await watchAfter((client) => client.put("k/new", "v"));
+    expect(await setting.events(from(revision), 2)).toEqual(["3 put k/new=v", "4 put k/old=later was ada"]);
+  });
+
+  test("a key that one transaction creates and deletes needs no previous value", async () => {
+    const { setting, revision, from } = await watchAfter((client) =>
+      client
+        .txn()
+        .then(op.put("k/x", "v"), op.delete("k/x", { fromKey: true }))
+        .commit(),
+    );
+    expect((await setting.events(from(revision), 3)).slice(0, 2)).toEqual(["3 put k/x=v", "3 delete k/x"]);
+  });
+});

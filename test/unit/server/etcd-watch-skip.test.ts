@@ -147,6 +147,52 @@ describe("after an early compaction, a watch of an etcd client", () => {
   });
 });
 
+describe("a watch of an etcd client from its key's own revision, which is compacted,", () => {
+  const quiet = (c: Cluster, startRevision: number, prevKv = false): EtcdWatch =>
+    new EtcdWatch(c, { key: encodeUtf8("quiet"), rangeEnd: undefined, startRevision, prevKv });
+
+  test("gets that put and the later ones, also on a member that has restarted", async () => {
+    const c = await Cluster.open();
+    await c.send(put("quiet"));
+    const own = await c.send(put("quiet"));
+    await c.churn();
+    await c.world.runFor(1_000);
+    await c.restart(c.followers[0]!);
+    const missed = await c.send(put("quiet"));
+    const watches: EtcdWatch[] = [];
+    for (const name of c.cluster.names) watches.push(await quiet(c, own).connect(name));
+    const next = await c.send(put("quiet"));
+    for (const watch of watches) expect(watch.eventRevisions).toEqual([own, missed, next]);
+  });
+
+  test.each<[string, Request]>([
+    ["put", put("quiet")],
+    ["deleted", { kind: "deleteRange", key: encodeUtf8("quiet") }],
+  ])("fails if the key was %s in a later compacted revision", async (_, request) => {
+    const c = await Cluster.open();
+    const own = await c.send(put("quiet"));
+    await c.send(request);
+    await c.churn();
+    expect((await quiet(c, own).connect(c.cluster.leader!)).received).toMatchObject([{ canceled: true }]);
+  });
+
+  test.each([1, 2])("with prev_kv, fails only if the key had an earlier value (%i puts)", async (puts) => {
+    const c = await Cluster.open();
+    let own = 0;
+    for (let i = 0; i < puts; i++) own = await c.send(put("quiet"));
+    await c.churn();
+    const watch = await quiet(c, own, true).connect(c.cluster.leader!);
+    expect([watch.isCompacted, watch.eventRevisions]).toEqual(puts === 1 ? [false, [own]] : [true, []]);
+  });
+
+  test("fails if a client has asked for the compaction", async () => {
+    const c = await Cluster.open();
+    const own = await c.send(put("quiet"));
+    await c.send({ kind: "compact", revision: await c.send(put("other")) });
+    expect((await quiet(c, own).connect(c.cluster.leader!)).isCompacted).toBe(true);
+  });
+});
+
 describe("compared with a model that never compacts", () => {
   const KEYS = ["a/1", "a/2", "b/1", "b/2", "c"];
   /** A prefix ends with a slash. */
