@@ -21,6 +21,8 @@ export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly random: Random;
   readonly clock: Clock;
   readonly authTokenTtlMs?: number | undefined;
+  /** The cluster secret. */
+  readonly secret?: string | undefined;
 }
 
 /**
@@ -240,9 +242,9 @@ export class Authenticator {
   }
 
   get #signer(): Parameters<typeof signToken>[1] {
-    const { hmac, raftHost } = this.#options;
+    const { hmac, raftHost, secret } = this.#options;
     const { users, clusterId, generation } = raftHost.machine;
-    return { hmac, signingKey: users.signingKey, clusterId, recoveryRevision: generation.recoveryRevision };
+    return { hmac, signingKey: users.signingKey, secret, clusterId, recoveryRevision: generation.recoveryRevision };
   }
 }
 

@@ -3,7 +3,7 @@
  * just joined.
  *
  * A token contains the user number and the password number. It becomes invalid when it expires, when the user is
- * deleted, when the password is changed, or when authentication is enabled again.
+ * deleted, when the password is changed, when authentication is enabled again, or when the cluster secret changes.
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
 import type { ClusterId } from "../../base/ids.ts";
@@ -35,15 +35,20 @@ export function readToken(token: string, by: Signer): TokenClaims | undefined {
 export interface Signer {
   readonly hmac: Hmac;
   readonly signingKey: Uint8Array;
+  /** Each backup has `signingKey`, and none has the cluster secret. So with a secret, a reader of backups cannot sign. */
+  readonly secret?: string | undefined;
   /** A restored cluster has a new id, so it rejects the tokens of the old cluster. */
   readonly clusterId: ClusterId;
   /** A recovery rejects older tokens too, because it may lose a user, and give its number to a new one. */
   readonly recoveryRevision?: number | undefined;
 }
 
-function signatureOf(content: string, { hmac, signingKey, clusterId, recoveryRevision }: Signer): string {
+function signatureOf(content: string, { hmac, signingKey, secret, clusterId, recoveryRevision }: Signer): string {
+  // The prefix keeps this use of the secret apart from the proofs of a handshake.
+  const key =
+    secret === undefined ? signingKey : hmac(encodeUtf8(secret), encodeUtf8(`quorate token key ${toHex(signingKey)}`));
   const issuer = recoveryRevision ? `${clusterId}/${recoveryRevision}` : clusterId;
-  return toHex(hmac(signingKey, encodeUtf8(`${issuer}.${content}`)));
+  return toHex(hmac(key, encodeUtf8(`${issuer}.${content}`)));
 }
 
 /** Constant-time comparison: the timing must not reveal how much of a forged signature is correct. */

@@ -29,6 +29,24 @@ const WATCHES_SNAPSHOT = sim(10, {
 });
 
 export const SERVER_MUTANTS: readonly Mutant[] = [
+  {
+    id: "token-key-without-secret",
+    what: "the stored key alone signs tokens, so a reader of backups is root",
+    edits: [{ in: "signatureOf", find: "secret === undefined", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/server/tokens.test.ts", name: "is not enough with a cluster secret" },
+  },
+  {
+    id: "kept-put-of-another-revision",
+    what: "a watch starts before its key's kept put, and misses a compacted change",
+    edits: [{ in: "WatchHub.#startsAtKeptPut", find: "keys.mainOf(key, record) !== next", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/server/etcd-watch-skip.test.ts", name: "in a later compacted revision" },
+  },
+  {
+    id: "kept-put-without-prev-kv",
+    what: "a watch from its key's own revision silently lacks prev_kv",
+    edits: [{ in: "WatchHub.#startsAtKeptPut", find: "!selection.prevKv", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/server/etcd-watch-skip.test.ts", name: "with prev_kv" },
+  },
   outage(
     "keep-alive-sleeps",
     "a new leader does not wake the keep-alives that wait for one",
