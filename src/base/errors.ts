@@ -1,4 +1,4 @@
-import { jsonOf } from "./printable.ts";
+import { escapeControls, jsonOf } from "./printable.ts";
 
 /** `instanceof` is not enough: under jest, errors from Node.js extend an `Error` from another realm. */
 export function isError(value: unknown): value is Error {
@@ -231,8 +231,12 @@ export class StoreError extends Error {
 
   /** Applications need the constructor only to test their error handling. */
   constructor(code: ErrorCode, options: StoreErrorOptions = {}) {
-    const { message } = options;
-    const explanation = typeof message === "string" ? explanationIn(message, code) : options.explanation;
+    // A message may quote a user's key or name, and reaches logs and terminals.
+    const message = options.message && escapeControls(String(options.message));
+    const explanation =
+      typeof message === "string"
+        ? explanationIn(message, code)
+        : options.explanation && escapeControls(options.explanation);
     // Node.js would print an own `cause` that is undefined.
     super(message ?? explained(ERRORS[code].message, explanation), options.cause === undefined ? {} : options);
     this.code = code;

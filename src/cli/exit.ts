@@ -38,11 +38,6 @@ export function fail(exit: Exit, message: string): never {
   throw new CommandError(exit, message);
 }
 
-/** A shell passes an empty value for a variable that is not set. */
-export function failEmpty(what: string): never {
-  fail("badArguments", `${what} is empty. If it comes from a variable, set that in the shell that runs this command`);
-}
-
 /** Exits without an error message, because the command has already printed its output. */
 export class SilentExit extends Error {
   override readonly name = "SilentExit";

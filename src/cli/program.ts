@@ -1,7 +1,7 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
 import { type Argument, type Command, Help } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
-import { failEmpty } from "./exit.ts";
+import { fail } from "./exit.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
 import { formatOf } from "./output/formats.ts";
 import { hideSecrets } from "./process-title.ts";
@@ -62,7 +62,11 @@ async function requireValues(command: Command): Promise<void> {
     ...options.map((option) => [`the value of ${option.flags}`, command.getOptionValue(option.attributeName())]),
   ];
   for (const [what, value] of values) {
-    if (value === "" && NEVER_EMPTY.test(what)) failEmpty(what);
+    if (value === "" && NEVER_EMPTY.test(what))
+      fail(
+        "badArguments",
+        `${what} is empty. If it comes from a variable, set that in the shell that runs this command`,
+      );
     // Loaded only here, because most commands take no path.
     if (typeof value === "string" && PATH.test(what))
       (await import("../platform/node/stray-characters.ts")).checkPath(what, value);

@@ -1,4 +1,5 @@
 /** The commands that a replica's status and errors tell an operator to run. */
+import { shellWord } from "../base/shell-word.ts";
 import type { RaftHostWorld } from "../raft-host/options.ts";
 import type { Config } from "./facts.ts";
 
@@ -10,9 +11,8 @@ export function adviceOf(
 ): Config["advice"] {
   const { ownCommand = "quorate", recoverCommand, recoverTargetCommand, saveCommand } = world;
   const run = (verb: string): string =>
-    `run \`${ownCommand} ${verb} ${peerUrl}${hasSecret ? " --secret-file FILE" : ""}\``;
+    `run \`${ownCommand} ${verb} ${shellWord(String(peerUrl))}${hasSecret ? " --secret-file FILE" : ""}\``;
   const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
-  const shellName = /^[\w.-]+$/.test(name) ? name : JSON.stringify(name);
   const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
   const recoverHere = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
   // Prefer the command with the backup URL, because it needs neither the secret nor access to the peer port.
@@ -22,13 +22,13 @@ export function adviceOf(
   const save = (clientUrl: string | undefined): string | undefined =>
     clientUrl === undefined
       ? saveCommand && `stop this replica but keep its directory, ${runOwn(saveCommand)}`
-      : runOwn(`quorate snapshot save FILE --endpoints ${clientUrl}`);
+      : runOwn(`quorate snapshot save FILE --endpoints ${shellWord(clientUrl)}`);
   return {
     bootstrap: run("bootstrap"),
     recover,
     recoverHere,
     unseal: recoverCommand === undefined ? recoverHere : offline,
     save,
-    restore: runOwn(`quorate snapshot restore FILE --data-dir NEW_DIR --name ${shellName}`),
+    restore: runOwn(`quorate snapshot restore FILE --data-dir NEW_DIR --name ${shellWord(name)}`),
   };
 }

@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { posixWord, shellWord } from "../../src/base/shell-word.ts";
-import { connect, listBackups, Node, restoreSnapshot } from "../../src/index.ts";
+import { connect, listBackups, Node, restoreSnapshot, withLock } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";
 
 const refusal = (message: RegExp) => ({ code: "BAD_CONFIG", message: expect.stringMatching(message) });
@@ -51,6 +51,16 @@ test("an error about an option does not quote a secret", async () => {
   ];
   const message = /^\D*(password|token|secret|File) must be \D*$/;
   await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(refusal(message))));
+});
+
+test("an error escapes the control characters of a key", async () => {
+  await using node = await Node.open();
+  const client = node.client();
+  const key = "locks/users/\x1b[31mada\nsecond line\x9b";
+  await client.put(key, "not\nJSON");
+  const calls = [withLock(client, "locks/users", () => {}), client.getJson(key)];
+  const message = expect.stringMatching(/^\P{Cc}*\\u001b\[31mada\\nsecond line\\u009b\P{Cc}*$/u);
+  await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject({ message })));
 });
 
 test.for([posixWord, shellWord])("a shell reads the text of %o as one word", (quote) => {

@@ -4,7 +4,7 @@ import { restartAdvice } from "../../base/restart-advice.ts";
 import { isInPod } from "../../platform/node/pod.ts";
 import { explainStop } from "../../replica/recovery/interruptions.ts";
 import type { Recovery, RecoveryRequest } from "../../replica/status.ts";
-import { EXIT, fail, failEmpty } from "../exit.ts";
+import { EXIT, fail } from "../exit.ts";
 import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
 import { onShutdownSignal } from "../signals.ts";
 import { replicaAt } from "./bootstrap.ts";
@@ -82,7 +82,6 @@ async function recoverFor(
   ]);
   if (address === undefined) return (request) => recoverStopped(dataDir!, request);
   if (!isBackupUrl(address)) {
-    if (secretFile === "") failEmpty("the value of --secret-file <file>");
     return withNotice("Waiting for the replica", (await replicaAt(address, secretFile, tls)).recover);
   }
   const notice = "Waiting for a replica to answer in the backup target";

@@ -1,4 +1,5 @@
 /** Bootstrap: the identity of a member, and the initial state of a member without data (design section 6). */
+
 import { InvariantError } from "../../base/assert.ts";
 import { encodeUtf8, viewOf } from "../../base/bytes.ts";
 import { badConfig, type ErrorDetails, StoreError } from "../../base/errors.ts";
@@ -13,6 +14,7 @@ import {
   memberId,
   term,
 } from "../../base/ids.ts";
+import { shellWord } from "../../base/shell-word.ts";
 import type { Random } from "../../platform/random.ts";
 import type { World } from "../../platform/world.ts";
 import type { Member } from "../../protocol/key-value.ts";
@@ -89,7 +91,7 @@ export function initialStateOf(
       }
       if (!names.includes(options.name)) {
         throw badConfig(
-          `the member list (${names.join(", ")}) does not name this member, ${options.name}. If the cluster is already running, run \`quorate member add ${options.name}\` there first, and then add it to this list`,
+          `the member list (${names.join(", ")}) does not name this member, ${options.name}. If the cluster is already running, run \`quorate member add ${shellWord(options.name)}\` there first, and then add it to this list`,
         );
       }
       const members = bootstrap.members
@@ -182,7 +184,7 @@ export function requireOwnDataDir(
     throw mismatch(
       `was restored as a cluster of one member, but ${members.length} members are configured. Delete it. Then restore ` +
         "the same backup for each member, with --initial-cluster. " +
-        `If the other members still have data, run \`quorate member replace ${name}\` instead, and start ${name} again`,
+        `If the other members still have data, run \`quorate member replace ${shellWord(name)}\` instead, and start ${name} again`,
     );
   }
   const { memberId: id, clusterId } = identity;
@@ -232,7 +234,7 @@ export function findSelfIn(
     const why = isRemoved
       ? `quorate: member ${name} was removed from the cluster`
       : `quorate: the cluster has no member with the peer address ${peerUrl}`;
-    const command = `quorate member add ${name} --peer-urls ${peerUrl}${endpoints(members)}`;
+    const command = `quorate member add ${shellWord(name)} --peer-urls ${shellWord(String(peerUrl))}${endpoints(members)}`;
     throw new StoreError(isRemoved ? "MEMBER_REMOVED" : "BAD_CONFIG", {
       message: `${why}${isRemoved ? ". To add it again" : ""}: ${runHint(command)}`,
       details: { why, command },
@@ -270,7 +272,7 @@ function replaceHint(name: string, command: string): string {
 /** The command that replaces a member which has lost data. */
 function replaceCommand(name: string, members: readonly Member[]): string {
   const others = members.filter((member) => member.name !== name);
-  return `quorate member replace ${name}${endpoints(others)}`;
+  return `quorate member replace ${shellWord(name)}${endpoints(others)}`;
 }
 
 /**
@@ -316,5 +318,5 @@ export function withRecoveryHint(
 
 function endpoints(members: readonly Member[]): string {
   const urls = members.flatMap(({ clientUrls }) => clientUrls.slice(0, 1)).map((url) => url.replace(/^ws:\/\//, ""));
-  return urls.length === 0 ? "" : ` --endpoints ${urls.join()}`;
+  return urls.length === 0 ? "" : ` --endpoints ${shellWord(urls.join())}`;
 }

@@ -4,8 +4,10 @@
  * cluster still dial its address. So a lone member stops when a peer with data dials it for another cluster, and has
  * proved that it knows the secret.
  */
+
 import { StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId } from "../../base/ids.ts";
+import { shellWord } from "../../base/shell-word.ts";
 import { type Clock, sleep } from "../../platform/clock.ts";
 import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
@@ -85,7 +87,7 @@ function secondCluster(name: string, peer: MemberId): StoreError {
   const message =
     `quorate: this member is alone, but member ${formatId(peer)} expects a member of its own cluster at this address. ` +
     "This member stops, because it may be a second cluster that has lost the data of the first. " +
-    `If so, run \`quorate member replace ${name}\` on the first cluster, and join it with an empty directory. ` +
+    `If so, run \`quorate member replace ${shellWord(name)}\` on the first cluster, and join it with an empty directory. ` +
     "Otherwise stop the other member, or correct its addresses (docs/operations/troubleshooting.md#split-brain)";
   return new StoreError("CLUSTER_MISMATCH", { message, details: { peer: formatId(peer) } });
 }
