@@ -29,6 +29,7 @@ export interface LessorCounters {
 
 export const FIRST_COUNTERS: LessorCounters = { leaseClock: 0, lastSerial: NO_SERIAL };
 const SERIAL_MAX = 0xffff_ffff;
+export const serialAfter = (serial: number): number => (serial % SERIAL_MAX) + 1;
 
 /** Called while a log entry is applied. An observer must not change the lessor. */
 export interface LeaseObserver {
@@ -158,7 +159,7 @@ export class Lessor {
     if (id === NO_LEASE) throw notFound(id);
     if (ttl > TTL_MAX) throw new StoreError("LEASE_TTL_TOO_LARGE");
     if (this.lookup(id) !== undefined) throw new StoreError("LEASE_EXISTS", { details: { leaseId: id } });
-    const serial = (this.#lastSerial % SERIAL_MAX) + 1;
+    const serial = serialAfter(this.#lastSerial);
     this.#lastSerial = serial;
     const record = { id, serial, grantedTtl: Math.max(1, ttl), expiresAt: NO_CHECKPOINT, owner, isRenewable: true };
     const lease = this.#table.add(record);

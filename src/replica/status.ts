@@ -42,8 +42,8 @@ export interface RecoverOptions {
   /** Changes nothing, and only says what a recovery would do now. Default false. */
   readonly dryRun?: boolean | undefined;
   /**
-   * Milliseconds for which the recovered cluster grants no lock and no leadership, rounded up to seconds. Choose more
-   * than the TTL of your locks: a holder that has lost its cluster stops only then. Default 15,000.
+   * Milliseconds for which the recovered cluster grants no lock and no leadership, rounded up to seconds. All old locks are
+   * free after it. By default, old locks expire, and each new one waits for its own TTL and 5 seconds, but at least 15.
    */
   readonly lockDelayMs?: number | undefined;
 }

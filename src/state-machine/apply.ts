@@ -3,13 +3,13 @@
  * rejected command throws before anything has changed.
  */
 import { StoreError } from "../base/errors.ts";
-import { type ClusterId, type LogIndex, revision, type Term } from "../base/ids.ts";
+import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
 import type { ResultLimit } from "../kv/result-limit.ts";
 import type { Store } from "../kv/store.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
 import { precheckPut, runDeleteRange, runPut, runTxn } from "../kv/txn.ts";
 import type { Lessor } from "../lease/lessor.ts";
-import { SYSTEM_USER } from "../protocol/identity.ts";
+import { ANONYMOUS, SYSTEM_USER } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { endsWithLease } from "../protocol/lock-keys.ts";
 import { addedBy } from "../protocol/request-table.ts";
@@ -22,12 +22,13 @@ import type {
   ClientExpireCommand,
   Envelope,
   FoundCommand,
+  FoundRecovery,
   LeaseCheckpointCommand,
   LeaseExpireCommand,
   LeaseRevokeCommand,
   TxnCommand,
 } from "./command.ts";
-import { lockDelayLease } from "./lock-delay.ts";
+import { LOCK_TIMER, lockDelayLease } from "./lock-delay.ts";
 import type { MemberStore } from "./members.ts";
 import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
 import type { Generation } from "./records.ts";
@@ -224,27 +225,13 @@ function* applyLeaseRevoke(
 }
 
 function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, budget: Budget): Slices<Result> {
-  const { store, lessor, members, alarms } = context;
+  const { store, members, alarms } = context;
   const { id, generation: number, member, recovery } = command;
   for (const old of members.list()) members.apply({ kind: "memberRemove", id: old.id });
   for (const alarm of alarms.list) alarms.memberRemoved(alarm.member);
   members.apply({ kind: "memberAdd", ...member });
   if (recovery !== undefined) {
-    const delay = lockDelayLease(recovery.revision);
-    if (recovery.lockDelay > 0 && lessor.lookup(delay) === undefined)
-      lessor.grant(delay, recovery.lockDelay, SYSTEM_USER);
-    for (const lease of lessor.sortedIds()) {
-      const keys = lessor.keys(lease);
-      budget.left -= 1 + keys.length;
-      if (keys.some((key) => endsWithLease({ key: store.keys.nameOf(key), lease }))) {
-        // The lock may have been released since, and its former holder would never release it again.
-        yield* applyLeaseRevoke(context, { kind: "leaseRevoke", id: lease }, term, budget);
-      } else {
-        // A lost write may have taken a lock with this lease. Only a failed keep-alive tells its holder.
-        lessor.endRenewals(lease);
-      }
-      if (budget.left <= 0) yield;
-    }
+    yield* recoverLeases(context, recovery, term, budget);
     // A session may lack writes that were applied. Without it, the client reports them as unknown, and never repeats them.
     context.clientSessions.clear();
     store.skipTo(recovery.revision);
@@ -254,6 +241,45 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
   context.setGeneration({ ...old, number, isSealed: false, markerTime: 0, recoveryRevision, rolledBackTo: 0 });
   context.setClusterId(id);
   return { kind: "members", members: members.list() };
+}
+
+/** Ends the leases from before a recovery, and starts the lock delay (decision 61). */
+function* recoverLeases(context: ApplyContext, recovery: FoundRecovery, term: Term, budget: Budget): Slices<void> {
+  const { store, lessor } = context;
+  const { delaysByTtl = false, liveLeases = [] } = recovery;
+  function* revoke(id: LeaseId): Slices<void> {
+    if (lessor.lookup(id) !== undefined) yield* applyLeaseRevoke(context, { kind: "leaseRevoke", id }, term, budget);
+  }
+  const delay = lockDelayLease(recovery.revision);
+  if (recovery.lockDelay > 0 && lessor.lookup(delay) === undefined)
+    lessor.grant(delay, recovery.lockDelay, SYSTEM_USER);
+  if (delaysByTtl) {
+    yield* revoke(LOCK_TIMER.id);
+    lessor.grant(LOCK_TIMER.id, LOCK_TIMER.grantedTtl, LOCK_TIMER.owner);
+  }
+  for (const lease of lessor.sortedIds()) {
+    const keys = lessor.keys(lease);
+    budget.left -= 1 + keys.length;
+    const hasLock = keys.some((key) => endsWithLease({ key: store.keys.nameOf(key), lease }));
+    // An operator who sets the delay expects each lock to be free after it.
+    if (hasLock && !delaysByTtl) yield* revoke(lease);
+    else {
+      // A lost write may have taken a lock with this lease. Only a failed keep-alive tells its holder.
+      lessor.endRenewals(lease);
+      // A lost write may also have removed the checkpoint, so the holder may count on the full TTL.
+      if (hasLock) lessor.checkpoint(lessor.lookup(lease)!, 0);
+    }
+    if (budget.left <= 0) yield;
+  }
+  for (const { id, ttl, owner, isRenewable } of liveLeases) {
+    // A key that the holder has given up must not come back on a lease that lasts.
+    if (isRenewable) yield* revoke(id);
+    // A later user may get the number of an owner that this state does not have.
+    const knownOwner = context.users.userByNumber(owner) === undefined ? ANONYMOUS : owner;
+    if (lessor.lookup(id) === undefined) lessor.grant(id, ttl, knownOwner);
+    if (!isRenewable) lessor.endRenewals(id);
+    if (--budget.left <= 0) yield;
+  }
 }
 
 /** Returns the leases that still exist. */

@@ -11,6 +11,7 @@ import {
   count,
   type Field,
   type FieldsOf,
+  flag,
   integer,
   lease,
   listOf,
@@ -111,8 +112,8 @@ interface Commands extends MembershipCommands, UsersCommands {
     generation: number;
     /** Replaces all members. */
     member: Member;
-    /** Set if writes may be lost. The store goes on at `revision`, and grants no lock for `lockDelay` seconds. */
-    recovery?: { readonly revision: number; readonly lockDelay: number } | undefined;
+    /** Set if writes may be lost. */
+    recovery?: FoundRecovery | undefined;
   };
   /**
    * Expires the sessions of clients that have been idle for long. In an entry of another term, the command is a no-op.
@@ -162,6 +163,26 @@ export type FoundCommand = OfKind<Commands, "clusterFound">;
 export type ClientExpireCommand = OfKind<Commands, "clientExpire">;
 
 /**
+ * The store goes on at `revision`, and grants no lock for `lockDelay` seconds. The first release cannot read the other fields.
+ * It need not, because only the founder applies a recovery: all other members join with a snapshot.
+ */
+export interface FoundRecovery {
+  readonly revision: number;
+  readonly lockDelay: number;
+  /** Each lock also waits for its own TTL, and old locks expire. Otherwise they are revoked. */
+  readonly delaysByTtl?: boolean | undefined;
+  /** For a running cluster that goes back. The next entries put the keys of these leases. */
+  readonly liveLeases?: readonly LiveLease[] | undefined;
+}
+
+export interface LiveLease {
+  readonly id: LeaseId;
+  readonly ttl: number;
+  readonly owner: number;
+  readonly isRenewable: boolean;
+}
+
+/**
  * A compaction that a client has asked for. In the log, `physical` tells it from an automatic one, and has no other
  * effect. The user would not: the embedding application is `SYSTEM_USER` too.
  */
@@ -179,7 +200,14 @@ export const FOUND_FIELDS: FieldsOf<Omit<FoundCommand, "kind">> = {
   id: cluster,
   generation: count,
   member: memberInfo,
-  recovery: optional(tuple<{ revision: number; lockDelay: number }>({ revision: count, lockDelay: count })),
+  recovery: optional(
+    tuple<FoundRecovery>({
+      revision: count,
+      lockDelay: count,
+      delaysByTtl: flag,
+      liveLeases: optional(listOf(tuple<LiveLease>({ id: lease, ttl: count, owner: count, isRenewable: boolean }))),
+    }),
+  ),
 };
 const password = { name: text, hash: optional(text) };
 

@@ -39,7 +39,7 @@ export function registerRecover(program: QuorateCommand): void {
     )
     .option("--yes", "with --to: do not ask for a confirmation")
     .option("--dry-run", "only say which state would be used, and what may be lost")
-    .option("--lock-delay <duration>", "for how long no lock is granted afterwards (15s)", parseDuration)
+    .option("--lock-delay <duration>", "for how long no lock is granted afterwards (its TTL plus 5s)", parseDuration)
     .examples(
       "$ quorate recover s3://bucket/my-app",
       "$ quorate recover s3://bucket/my-app --to 2026-12-28T09:30:00Z",

@@ -17,8 +17,9 @@ import { SYSTEM_USER } from "../../protocol/identity.ts";
 import { decodeConfChange, encodeConfState } from "../../raft/codec.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
 import type { ConfState } from "../../raft/membership-types.ts";
-import type { FoundCommand } from "../../state-machine/command.ts";
+import type { Command, FoundCommand, FoundRecovery } from "../../state-machine/command.ts";
 import { decodeEnvelope, encodeEnvelope, isCommand } from "../../state-machine/entry-codec.ts";
+import { lockDelayFor } from "../../state-machine/lock-delay.ts";
 import { CLUSTER_KEY, decodeGeneration, GENERATION_KEY } from "../../state-machine/records.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 import { createDataDir, type DataDir, rebaseDataDir } from "../../storage/data-dir.ts";
@@ -26,6 +27,7 @@ import { readSnapshotFile } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
 import { BOOTSTRAP_ENTRY, NO_CONF } from "../bootstrap/initial-state.ts";
 import { CONF_KEY, LOAD_STEPS_PER_SLICE, type Preloaded } from "../state/loading.ts";
+import { liveLeasesOf } from "./live-leases.ts";
 import { type ReplayWorld, replay } from "./replay.ts";
 
 /**
@@ -53,6 +55,12 @@ export interface Predecessor {
   readonly file: AsyncIterable<Uint8Array>;
   /** The log after `base`. It may have entries that were never committed. */
   readonly entries: readonly Entry[];
+}
+
+/** Without `lockDelayMs`, each lock waits for its own TTL. Members of the first release know only the fixed delay. */
+export function foundRecovery(revision: number, lockDelayMs: number | undefined): FoundRecovery {
+  if (lockDelayMs === undefined) return { revision, lockDelay: lockDelayFor(0), delaysByTtl: true };
+  return { revision, lockDelay: Math.ceil(lockDelayMs / 1_000) };
 }
 
 /** The origin of the generation that a founder begins with this sealed state. */
@@ -94,7 +102,7 @@ export async function restartInPlace<T extends { readonly dir: DataDir; readonly
     entry: entryAfter(base, command),
   });
   await leaveSeal(dir, machine, clock);
-  return { ...sealed, dir, origin, publishedUrls: [] };
+  return { ...sealed, dir, origin: offered(origin), publishedUrls: [] };
 }
 
 /**
@@ -116,7 +124,12 @@ export async function leaveSeal(dir: DataDir, machine: StateMachine, clock: Cloc
   const origin = { base: machine.applied, stateHash: machine.stateHash, command };
   await apply(first);
   dir.state.write(CONF_KEY, encodeConfState(confOf(command)));
-  return origin;
+  return offered(origin);
+}
+
+/** After a recovery, all members join with a snapshot, because one of an earlier release could not read the command. */
+function offered(origin: Origin): Origin | undefined {
+  return origin.command.recovery === undefined ? origin : undefined;
 }
 
 /**
@@ -171,6 +184,8 @@ export interface FounderCopy {
   readonly isAuthEnabled?: boolean;
   /** With it, the founder does not load the state a second time. */
   readonly preloaded?: Preloaded;
+  /** If it is set, call it to write the log. `sealed` is the last state of a running cluster that goes back. */
+  readonly finish?: (sealed?: StateMachine) => Promise<void>;
 }
 
 /** Like `createFounder`, with the state that a chain of backups gives. Throws the errors of `replay`. */
@@ -191,17 +206,23 @@ export async function restoreFounder(
   } finally {
     await state.close();
   }
-  await createDataDir(world.disk, {
-    identity: { memberId: command.member.id, clusterId: peerId, incarnation: 0 },
-    conf,
-    base,
-    checksum: world.checksum,
-    state: state.path,
-    entries: [entryAfter(base, command)],
-  });
+  const finish = async (sealed?: StateMachine): Promise<void> => {
+    const live = sealed && (await liveLeasesOf(sealed, world.clock));
+    const recovery = command.recovery && { ...command.recovery, liveLeases: live?.leases };
+    const entries = [entryAfter(base, { ...command, recovery })];
+    for (const put of live?.puts ?? []) entries.push(entryAfter(entries.at(-1)!, command, put));
+    await createDataDir(world.disk, {
+      identity: { memberId: command.member.id, clusterId: peerId, incarnation: 0 },
+      conf,
+      base,
+      checksum: world.checksum,
+      state: state.path,
+      entries,
+    });
+  };
   const recoveryRevision = command.recovery?.revision ?? machine.generation.recoveryRevision;
   const preloaded = { indexes: machine.indexes, inventory: state.inventory };
-  return { recoveryRevision, isAuthEnabled: machine.users.isEnabled, preloaded };
+  return { recoveryRevision, isAuthEnabled: machine.users.isEnabled, preloaded, finish };
 }
 
 function baseAfter(last: EntryId): EntryId {
@@ -213,12 +234,12 @@ function confOf({ member }: FoundCommand): ConfState {
 }
 
 /**
- * The first entry of a generation. Clients such as Patroni reject a member whose term is below one that they have seen.
+ * An entry that the founder writes before it starts: by default, the first one. Clients such as Patroni reject a member whose term is below one that they have seen.
  * A recovery may not know the last elections. So its term is its revision, which rises far faster than terms do (decision 61).
  */
-export function entryAfter(before: EntryId, command: FoundCommand): Entry {
+export function entryAfter(before: EntryId, found: FoundCommand, command: Command = found): Entry {
   const data = encodeEnvelope({
-    proposer: command.member.id,
+    proposer: found.member.id,
     incarnation: 0,
     ref: 0,
     clientId: 0,
@@ -227,7 +248,7 @@ export function entryAfter(before: EntryId, command: FoundCommand): Entry {
     user: SYSTEM_USER,
     command,
   });
-  const firstTerm = term(Math.max(before.term, command.recovery?.revision ?? 0));
+  const firstTerm = term(Math.max(before.term, found.recovery?.revision ?? 0));
   return { kind: "normal", index: logIndex(before.index + 1), term: firstTerm, data };
 }
 

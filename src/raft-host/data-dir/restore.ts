@@ -3,12 +3,15 @@
  * revisions, users, and leases with their full TTL. Every member of the new cluster must be restored from the same file
  * with the same options.
  */
+import { equalBytes } from "../../base/bytes.ts";
 import { badConfig, StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId } from "../../base/ids.ts";
-import { NO_CHECKPOINT } from "../../lease/lease.ts";
+import { type LeaseRecord, NO_CHECKPOINT } from "../../lease/lease.ts";
+import { serialAfter } from "../../lease/lessor.ts";
 import type { World } from "../../platform/world.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import { encodeConfState } from "../../raft/codec.ts";
+import { LOCK_TIMER } from "../../state-machine/lock-delay.ts";
 import {
   CLUSTER_KEY,
   decodeLease,
@@ -17,6 +20,7 @@ import {
   encodeLease,
   encodeMeta,
   GENERATION_KEY,
+  leaseKey,
   META_KEY as MACHINE_KEY,
   type StateMachineMeta,
 } from "../../state-machine/records.ts";
@@ -29,6 +33,7 @@ import type { StateRecord } from "../../storage/state-backend.ts";
 import { initialStateOf, restoredClusterId } from "../bootstrap/initial-state.ts";
 import type { Bootstrap } from "../options.ts";
 import { CONF_KEY } from "../state/loading.ts";
+import { RestoredLeases } from "./restored-leases.ts";
 
 /**
  * The default revision bump. The old cluster may have continued after the snapshot, and clients may know its later
@@ -111,7 +116,8 @@ export async function restoreDataDir(
   const bumps = 1 + Math.round((known - snapshot.revision) / BUMP_REVISION);
   const byDefault = wallNow === undefined ? snapshot.revision + bumps * BUMP_REVISION : revisionAbove(known, wallNow);
   const revision = options.bumpRevision === undefined ? byDefault : snapshot.revision + bumpRevision;
-  const data = [snapshot.hash, revision, options.withoutUsers === true].join();
+  // The first release restores other leases, so its members must not connect to these.
+  const data = [snapshot.hash, revision, options.withoutUsers === true, "lock delay"].join();
   const clusterId = restoredClusterId(world, initial.clusterId, data);
   if ([initial.clusterId, clusterId].includes(snapshot.peerClusterId)) {
     throw badConfig(
@@ -167,9 +173,11 @@ export async function requireEmpty({ disk }: Pick<World, "disk">): Promise<void>
   });
 }
 
+const TIMER_KEY = leaseKey(LOCK_TIMER.id);
+
 /** The records of the snapshot, as the new cluster keeps them. */
 async function* recordsOf(
-  { checksum }: Pick<World, "checksum">,
+  { checksum, random }: Pick<World, "checksum" | "random">,
   source: AsyncIterable<Uint8Array>,
   expected: SnapshotSummary,
   bumpRevision: number,
@@ -177,6 +185,8 @@ async function* recordsOf(
 ): AsyncGenerator<readonly StateRecord[], void, undefined> {
   const reading = readSnapshotFile(source, checksum);
   let meta: StateMachineMeta | undefined;
+  const leases = bumpRevision > 0 ? new RestoredLeases(random.bytes(8)) : undefined;
+  let timer: LeaseRecord | undefined;
   try {
     for (;;) {
       const next = await reading.next();
@@ -189,9 +199,10 @@ async function* recordsOf(
       const records: StateRecord[] = [];
       for (const [key, payload] of next.value) {
         if (key[0] === KEY_SPACE.machine && key[1] === MACHINE_KEY[1]) meta = decodeMeta(payload);
+        else if (leases === undefined && equalBytes(key, TIMER_KEY)) timer = decodeLease(key, payload);
         else if (key[0] !== KEY_SPACE.machine || (key[1] !== CLUSTER_KEY[1] && key[1] !== GENERATION_KEY[1])) {
           const kept = restoredPayload(key, payload, withoutUsers);
-          if (kept !== undefined) records.push([key, kept]);
+          if (kept !== undefined && leases?.takes(key, kept) !== true) records.push([key, kept]);
         }
       }
       yield records;
@@ -212,8 +223,16 @@ async function* recordsOf(
   const hash = new StateHash(found.hashA, found.hashB);
   hash.number(revision);
   hash.number(compactRevision);
-  // No lease has a checkpoint any more, so the lease clock starts again too.
+  // The checkpoints are gone, so the lease clock starts again too.
   const restored = { ...found, revision, compactRevision, hashA: hash.a, hashB: hash.b, leaseClock: 0 };
+  if (leases !== undefined) {
+    restored.lastSerial = serialAfter(found.lastSerial);
+    yield* leases.records(restored.lastSerial);
+  } else if (timer !== undefined) {
+    // No write is lost, so an earlier lock delay goes on, and does not begin again.
+    const expiresAt = timer.expiresAt && Math.max(1, timer.expiresAt - found.leaseClock);
+    yield [[TIMER_KEY, encodeLease({ ...timer, expiresAt })]];
+  }
   yield [[MACHINE_KEY, encodeMeta(restored)]];
 }
 

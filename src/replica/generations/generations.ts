@@ -71,7 +71,7 @@ export interface RecoveryPlan extends NextGeneration {
    * Invariant: no revision, fencing token or term falls. `revision` is above all known ones. It is above those of lost
    * writes only if the wall clocks are about right: see `revisionAbove`.
    */
-  readonly recovery: { readonly revision: number; readonly lockDelayMs: number };
+  readonly recovery: { readonly revision: number; readonly lockDelayMs: number | undefined };
   /**
    * The newest upload, if it is newer than the source but cannot be restored, because an earlier object is missing or
    * corrupt.
@@ -298,7 +298,7 @@ export interface EarlierRun {
 export function recoveryOf(
   sources: RecoverySources,
   wallNow: number,
-  lockDelayMs: number,
+  lockDelayMs: number | undefined,
   chosen?: ChosenBackup,
 ): RecoveryPlan {
   const { id, survivors, contents } = sources;

@@ -28,6 +28,7 @@ import { randomId } from "../../raft-host/bootstrap/initial-state.ts";
 import {
   createFounder,
   type FounderCopy,
+  foundRecovery,
   originAfter,
   type Predecessor,
   restoreFounder,
@@ -278,8 +279,9 @@ export class Founder {
     const recoveryRevision =
       copy?.recoveryRevision ?? command.recovery?.revision ?? sealed!.generation.recoveryRevision;
     const cluster = { id, peerId, generation, recoveryRevision };
+    const last = founding.kind === "going back" ? await this.#seal(founding, copy!, own, signal) : undefined;
+    await copy?.finish?.(last);
     if (sealed === undefined) await prepareFounding(disk, cluster);
-    if (founding.kind === "going back") await this.#seal(founding, copy!, own, signal);
     signal.throwIfAborted();
     await this.#storeClaim(generation, peerId);
     // Check that the old cluster is still down as the last step before the claim, because the writes to the disk above
@@ -332,7 +334,12 @@ export class Founder {
    * For `recover --to`: seals the running generation, and waits until the backup target has all its writes. If this
    * fails after the seal, the replicas go on as after a clean stop. Throws `CANCELLED` and `BAD_CONFIG`.
    */
-  async #seal(plan: RecoveryPlan, copy: FounderCopy, own: OwnData | undefined, signal: AbortSignal): Promise<void> {
+  async #seal(
+    plan: RecoveryPlan,
+    copy: FounderCopy,
+    own: OwnData | undefined,
+    signal: AbortSignal,
+  ): Promise<StateMachine> {
     const { clock } = this.#options;
     if (own?.kind !== "running" || own.backups === undefined) fail("lifecycle", "no member runs that could seal");
     const { raftHost, backups } = own;
@@ -352,6 +359,7 @@ export class Founder {
     if (isOvertaken(plan, raftHost.machine.revision)) throw cancelled("the revisions rise too fast: try again");
     // Check again, because somebody may have enabled authentication right before the seal.
     requireAuthToStay();
+    return raftHost.machine;
   }
 
   /**
@@ -441,7 +449,7 @@ export function foundCommand(
     id,
     generation,
     member: { id: founder, name, peerUrls, clientUrls: [], isLearner: false },
-    recovery: recovery && { revision: recovery.revision, lockDelay: Math.ceil(recovery.lockDelayMs / 1_000) },
+    recovery: recovery && foundRecovery(recovery.revision, recovery.lockDelayMs),
   };
 }
 

@@ -24,7 +24,7 @@ import {
   undoOf,
 } from "../generations/generations.ts";
 import { mayHaveLeader } from "../generations/uploads.ts";
-import { isLeader, LEADER_POLL_MS, type Search } from "../search.ts";
+import { isLeader, type Search } from "../search.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery, type RecoveryRequest } from "../status.ts";
 import { type Founder, foundCommand, newestRevisionBefore, type OwnData, sealedPosition } from "./founder.ts";
 import {
@@ -38,11 +38,6 @@ import {
 } from "./recovery-rules.ts";
 import { LEADER_WAIT_MS } from "./request-rules.ts";
 
-/**
- * For how long a recovered cluster grants no lock, by default: the default TTL of a lock, plus the time that an old
- * leader needs to see the new generation in the backup target.
- */
-const LOCK_DELAY_MS = 10_000 + LEADER_POLL_MS;
 /**
  * How long `recover` waits for a reason against it to go away, before it refuses. A leader and its links outlive a
  * quorum by seconds.
@@ -88,7 +83,7 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
     return goBack(replica, request, parseMoment(to));
   }
   const { clock, founder } = replica;
-  const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
+  const { dryRun = false, lockDelayMs } = options;
   let contents = await read(founder, named);
   // The call replaces only the generation that is the newest now. So two calls at the same time compete for the same
   // marker, and only one succeeds.
@@ -176,7 +171,7 @@ async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: 
 async function foundAt(
   replica: RecoveringReplica,
   to: Moment,
-  { generation, dryRun = false, lockDelayMs = LOCK_DELAY_MS }: RecoveryRequest,
+  { generation, dryRun = false, lockDelayMs }: RecoveryRequest,
   uploadedRevision: number | undefined,
 ): Promise<Recovery> {
   const mustSeal = uploadedRevision !== undefined;
@@ -333,7 +328,7 @@ async function requireNoFurtherUpload(replica: RecoveringReplica, contents: Cont
  */
 export async function recoverDirectory(world: RaftHostWorld, options: RecoverOptions): Promise<Recovery> {
   check(RECOVER_OPTIONS, options);
-  const { dryRun = false, lockDelayMs = LOCK_DELAY_MS } = options;
+  const { dryRun = false, lockDelayMs } = options;
   const { random } = world;
   const clock = new OwnedClock(world.clock);
   const opened = await openMember(

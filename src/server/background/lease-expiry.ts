@@ -144,6 +144,12 @@ export class LeaseExpirer implements RaftHostObserver {
     await primary.handover;
   }
 
+  /** Proposes a checkpoint of the lease now, if this member is the primary lessor. */
+  checkpoint(lease: Lease): void {
+    const primary = this.#primary;
+    if (primary !== undefined && this.isCurrent(primary)) void this.#proposeHandoverEntry(primary, [lease]);
+  }
+
   /** Whether this member is still the primary lessor of that term. Check it after each `await`. */
   isCurrent(primary: Primary): boolean {
     const { role, term } = this.#options.raftHost.soft;

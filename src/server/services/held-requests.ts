@@ -27,17 +27,22 @@ export interface HeldRequestsOptions {
   readonly isLeaderless: () => boolean;
 }
 
+/** In order, no request is released before an older one. */
+type Order = "in order" | "any order";
+
 export class HeldRequests {
   readonly #options: HeldRequestsOptions;
   readonly #reason: string;
+  readonly #order: Order;
   /** Each key ends the hold of one request, and fails the request if it gets an error. The value is `isOver`. Oldest first. */
   readonly #held = new Map<(error?: StoreError) => void, () => boolean>();
   #nextPoll: Timer | undefined;
 
   /** `reason` is the message for a request that times out. */
-  constructor(options: HeldRequestsOptions, reason: string) {
+  constructor(options: HeldRequestsOptions, reason: string, order: Order = "in order") {
     this.#options = options;
     this.#reason = reason;
+    this.#order = order;
   }
 
   get size(): number {
@@ -45,7 +50,7 @@ export class HeldRequests {
   }
 
   /**
-   * Resolves `waiter` when its delay is over, but not before the older ones. Rejects it earlier if its caller gives up, or if
+   * Resolves `waiter` when its delay is over. Rejects it earlier if its caller gives up, or if
    * this member stops serving or has no leader. Throws `CANCELLED` or `TOO_MANY_REQUESTS`.
    */
   hold({ signal, callerDeadline }: Call, isOver: () => boolean, waiter: Waiter<void>): void {
@@ -83,15 +88,16 @@ export class HeldRequests {
     this.#nextPoll = this.#held.size === 0 ? undefined : clock.after(pauseMs, () => this.#poll());
   }
 
-  /** Returns false if the oldest request must still wait. */
+  /** Returns false if no further request can be released now. */
   #releaseSome(): boolean {
     let left = RELEASES_PER_ITERATION;
     for (const [end, isOver] of this.#held) {
-      if (!isOver()) return false;
-      end();
-      if (--left === 0) break;
+      if (isOver()) {
+        end();
+        if (--left === 0) return true;
+      } else if (this.#order === "in order") break;
     }
-    return true;
+    return false;
   }
 
   #failAll(error: StoreError): void {

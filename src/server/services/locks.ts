@@ -61,7 +61,7 @@ import type { Applied } from "../../state-machine/state-machine.ts";
 import type { Call, Handlers } from "./handlers.ts";
 
 /** In seconds. A call without a lease gets one with this TTL, which is not renewed. */
-const LEASE_TTL = 60;
+export const LEASE_TTL = 60;
 /** The maximum number of concurrently waiting calls and observers, including the cleanups of finished calls. */
 const WAITING_MAX = 16_384;
 const RETRY_MS = 100;

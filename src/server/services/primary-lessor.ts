@@ -19,6 +19,7 @@ import type {
 import type { SoftState } from "../../raft/ready.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { hasOnePlainKey } from "../../state-machine/lock-delay.ts";
 import type { LeaseExpirer, Primary } from "../background/lease-expiry.ts";
 
 /** How many slots and keys a scan visits per event loop iteration. */
@@ -138,11 +139,11 @@ export class PrimaryLessorService implements RaftHostObserver {
     for (;;) {
       const primary = await this.#primary(deadline, isAnonymous);
       this.#requireCurrent(primary);
-      const lease = this.#renewable(id);
+      const lease = this.#extendable(id);
       if (lease === undefined) {
         // The grant may be committed but not yet applied here.
         await raftHost.linearizable(deadline);
-        if (this.#renewable(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
+        if (this.#extendable(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
         continue;
       }
       switch (primary.expiry.renew(lease, arrivedAt)) {
@@ -157,14 +158,19 @@ export class PrimaryLessorService implements RaftHostObserver {
           // If leadership has moved in the meantime, the read proves nothing about this member's deadlines.
           this.#requireCurrent(primary);
           this.renewed += 1;
-          return { kind: "leaseKeepAlive", id, ttl: lease.exists ? lease.grantedTtl : 0 };
+          return { kind: "leaseKeepAlive", id, ttl: lease.exists && lease.isRenewable ? lease.grantedTtl : 0 };
       }
     }
   }
 
-  #renewable(id: LeaseId): Lease | undefined {
-    const lease = this.#options.raftHost.machine.lessor.lookup(id);
-    return lease?.isRenewable === true ? lease : undefined;
+  /**
+   * The keep-alive of a lease from before a recovery fails. A holder that ignores the failure is still at work. So its one
+   * key stays while its keep-alives go on.
+   */
+  #extendable(id: LeaseId): Lease | undefined {
+    const { lessor, store } = this.#options.raftHost.machine;
+    const lease = lessor.lookup(id);
+    return lease !== undefined && (lease.isRenewable || hasOnePlainKey(lease, store.keys)) ? lease : undefined;
   }
 
   async #timeToLive(

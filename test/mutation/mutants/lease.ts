@@ -73,9 +73,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   {
     id: "l-serial-wraps-to-none",
     what: "a lease gets the serial number of a free slot",
-    edits: [
-      { in: "Lessor.grant", find: "(this.#lastSerial % SERIAL_MAX) + 1", replace: "(this.#lastSerial + 1) >>> 0" },
-    ],
+    edits: [{ in: "Lessor.grant", find: "serialAfter(this.#lastSerial)", replace: "(this.#lastSerial + 1) >>> 0" }],
     probe: { kind: "rule", file: "test/unit/lease/lessor.test.ts", name: "serial numbers wrap" },
   },
   {

@@ -356,7 +356,7 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   ),
   recoveries("recovery-keeps-term", "a recovered cluster goes on at the term of its source", {
     in: "entryAfter",
-    find: "command.recovery?.revision ?? 0",
+    find: "found.recovery?.revision ?? 0",
     replace: "0",
   }),
   recoveries(

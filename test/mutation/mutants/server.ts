@@ -331,13 +331,13 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   recovered(
     "enqueue-skips-delay",
     "`withLock` does not wait for the lock delay",
-    { in: "entersQueue", find: 'request.kind === "enqueue"', replace: "false" },
+    { in: "locksIn", find: 'request.kind === "enqueue"', replace: "false" },
     "all kinds of locks wait",
   ),
   recovered(
     "txn-skips-delay",
     "Go's locks do not wait for the lock delay",
-    { in: "requiresKey", find: "condition.createRevision > 0", replace: "true" },
+    { in: "isLockPut", find: "!existence.includes(true)", replace: "false" },
     "all kinds of locks wait",
   ),
   quota(
@@ -487,10 +487,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   {
     id: "quota-released-early",
     what: "a held write is released before an older one",
-    edits: [
-      { in: "HeldRequests.#releaseSome", find: "!isOver()) return false", replace: "!isOver()) continue" },
-      { in: "HeldRequests.#releaseSome", find: "return true", replace: "return false" },
-    ],
+    edits: [{ in: "HeldRequests.#releaseSome", find: 'this.#order === "in order"', replace: "false" }],
     probe: { kind: "rule", file: "test/unit/server/early-compaction.test.ts", name: "keeps its place" },
   },
   pinned(

@@ -310,17 +310,17 @@ export const STATE_MACHINE_MUTANTS: readonly Mutant[] = [
   generation(
     "no-lock-delay",
     "a recovered cluster grants locks at once",
-    { in: "applyFound", find: "recovery.lockDelay > 0", replace: "false" },
+    { in: "recoverLeases", find: "recovery.lockDelay > 0", replace: "false" },
     "wait for the lock delay",
   ),
   generation(
     "keeps-locks",
     "the locks of before a recovery stay held",
-    { in: "applyFound", find: "keys.some(", replace: "[].some(" },
+    { in: "recoverLeases", find: "keys.some(", replace: "[].some(" },
     "wait for the lock delay",
   ),
   recoveries("renews-old-leases", "the holder of a lock that a recovery has lost renews its lease", {
-    in: "applyFound",
+    in: "recoverLeases",
     find: "lessor.endRenewals(lease);",
     replace: "",
   }),

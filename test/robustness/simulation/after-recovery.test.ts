@@ -1,7 +1,8 @@
 /** What clients see after a recovery: their old leases, and the lock delay (decision 61). */
 import { describe, expect, test } from "vitest";
 import { concatBytes, decodeUtf8, EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { type LeaseId, revision } from "../../../src/base/ids.ts";
+import { type LeaseId, leaseId, revision } from "../../../src/base/ids.ts";
+import { compare, op } from "../../../src/client/txn.ts";
 import { Election } from "../../../src/concurrency/election.ts";
 import { type EphemeralKey, putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { acquireLock, tryAcquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
@@ -12,7 +13,7 @@ import { withReadLock, withSemaphore } from "../../../src/concurrency/shared-loc
 import { sleep } from "../../../src/platform/clock.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { RecoveryRequest } from "../../../src/replica/status.ts";
-import { isInLockDelay, lockDelayLease } from "../../../src/state-machine/lock-delay.ts";
+import { isInLockDelay, LOCK_TIMER, lockDelayLease } from "../../../src/state-machine/lock-delay.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
 import { requestIn } from "../../support/memory-exchange.ts";
 import { services } from "../../support/queue-services.ts";
@@ -21,6 +22,9 @@ import { simulatedClient } from "../../support/simulated-client.ts";
 
 /** Longer than all timeouts of a member. */
 const DELAY_MS = 30_000;
+const FIXED = { lockDelayMs: DELAY_MS };
+/** The default: each lock waits for its own TTL. */
+const BY_TTL = {};
 const URL = "http://db:7400";
 
 /** The replica "a" has a client port. */
@@ -36,11 +40,11 @@ async function running(seed: number, hosts: readonly string[] = ["a"]): Promise<
 }
 
 /** Goes back to before `mistake`. */
-async function goBack(rig: Rig, mistake: () => Promise<unknown> = async () => {}) {
+async function goBack(rig: Rig, mistake: () => Promise<unknown> = async () => {}, delay: RecoveryRequest = FIXED) {
   const to = String((await rig.put("a", "good")).header.revision);
   await rig.world.settle(mistake());
   const { autopilot } = rig.replicas.get("a");
-  const request: RecoveryRequest = { to, lockDelayMs: DELAY_MS };
+  const request: RecoveryRequest = { to, ...delay };
   const recovery = await rig.world.settle(autopilot.recover(request), 120_000);
   const startedAt = rig.world.clock.now();
   await rig.ready(15_000);
@@ -76,6 +80,37 @@ function goTxn(name: string, lease: LeaseId, createRevision = 0): object {
   };
 }
 
+/** The lock of npm's etcd3, of Python's clients and of Patroni. */
+function oneKeyTxn(name: string, lease: LeaseId): object {
+  const key = btoa(name);
+  return {
+    compare: [{ key, target: "CREATE", create_revision: 0 }],
+    success: [{ request_put: { key, lease: `${lease}` } }],
+  };
+}
+
+/** Sends keep-alives, and ignores their failures, as tooz does. */
+function heartbeat({ world, replicas }: Rig, lease: LeaseId, host = "a") {
+  return world.clock.every(
+    3_000,
+    () =>
+      void replicas
+        .get(host)
+        .client.lease.keepAliveOnce(lease)
+        .catch(() => {}),
+  );
+}
+
+/** Loses the only replica with its disk, and recovers from the backups with the default delay. */
+async function recoverLost(rig: Rig): Promise<void> {
+  await rig.world.runFor(6_000);
+  rig.replicas.kill("a", "power loss");
+  rig.world.host("a").replaceDisk();
+  await rig.start(["a"], { listenClientUrl: "ws://db:7400" });
+  await rig.world.settle(rig.replicas.get("a").autopilot.recover({}), 120_000);
+  await rig.ready(15_000);
+}
+
 describe("a lease from before a recovery", () => {
   test("cannot be renewed, and keeps its keys until it expires", async () => {
     const rig = await running(1);
@@ -83,13 +118,14 @@ describe("a lease from before a recovery", () => {
     const { client } = rig.replicas.get("a");
     const lease = await grant(rig, 20);
     await world.settle(client.put("data/leased", "", { lease }));
+    await world.settle(client.put("data/other", "", { lease }));
     await world.settle(client.put("data/ttl", "", { ttl: 20 }));
     await goBack(rig, () => services(client).lock("lock", { lease }));
     await world.runFor(15_000);
     await expect(world.settle(client.lease.keepAliveOnce(lease))).rejects.toMatchObject({ code: "LEASE_NOT_FOUND" });
     await expect(world.settle(Session.open(client, { lease }))).rejects.toMatchObject({ code: "LEASE_NOT_FOUND" });
     await world.settle(client.put("data/leased", "changed", { lease }));
-    expect(await keysOf(rig, "data/")).toEqual(["data/leased", "data/ttl"]);
+    expect(await keysOf(rig, "data/")).toEqual(["data/leased", "data/other", "data/ttl"]);
     await world.runFor(6_000);
     expect(await keysOf(rig, "data/")).toEqual([]);
   });
@@ -296,5 +332,211 @@ describe("during the lock delay", () => {
       ({ header }) => header.revision,
     );
     expect(revisions.every((each, i) => each === revisions[0]! + i)).toBe(true);
+  });
+});
+
+describe("by default", () => {
+  test("each lock waits for its own TTL and five seconds, and other writes do not wait", async () => {
+    const rig = await running(20);
+    const { world } = rig;
+    const { client } = rig.replicas.get("a");
+    const { elapsedMs } = await goBack(rig, undefined, BY_TTL);
+    const overEtcd = await world.settle(simulatedClient(world, "remote", [URL]));
+    const [of25, of40, of70] = [await grant(rig, 25), await grant(rig, 40), await grant(rig, 70)];
+    for (const lease of [of25, of40, of70]) heartbeat(rig, lease);
+    const txn = async (body: object) => expect(await responseTo(rig, "kv/txn", body)).not.toHaveProperty("error");
+    const put = (key: string, lease: LeaseId) => ({ request_put: { key: btoa(key), lease: `${lease}` } });
+    const onlyTtl = (key: string, by = client) =>
+      by
+        .txn()
+        .if(compare.createRevision(key, "=", 0))
+        .then(op.put(key, "", { ttl: 600 }))
+        .commit();
+    const exists = { key: btoa("i"), target: "CREATE", result: "GREATER", create_revision: 0 };
+    // The longest wait comes first, so that it would hold up the others.
+    const calls: Record<string, readonly [seconds: number, call: () => Promise<unknown>]> = {
+      "Go's Mutex": [75, () => txn(goTxn("a", of70))],
+      "etcd's Lock without a lease": [65, () => responseTo(rig, "lock/lock", { name: btoa("b") })],
+      "etcd's Campaign": [45, () => responseTo(rig, "election/campaign", { name: btoa("c"), lease: `${of40}` })],
+      "one key": [30, () => txn(oneKeyTxn("d", of25))],
+      "one key, in the other branch": [30, () => txn({ compare: [exists], failure: [put("i", of25)] })],
+      "two keys": [45, () => txn({ success: [put(`j/${of25}`, of25), put(`k/${of40}`, of40)] })],
+      withLock: [15, () => withLock(client, "e", () => {})],
+      "a short TTL": [15, () => withLock(client, "f", () => {}, { ttl: 3 })],
+      "several names": [35, () => withLock(client, ["g", "h"], () => {}, { ttl: 30 })],
+      "a put with a ttl": [0, () => onlyTtl("l")],
+      "the same on etcd's API": [0, () => onlyTtl("m", overEtcd)],
+      "an event of Kubernetes": [
+        0,
+        () => txn({ compare: [{ key: btoa("n"), target: "MOD" }], success: [put("n", of70)] }),
+      ],
+      "a lease that does not exist": [15, () => responseTo(rig, "kv/txn", oneKeyTxn("o", leaseId(5)))],
+    };
+    const waits = Object.entries(calls).map(async ([name, [seconds, call]]) => {
+      await call();
+      return elapsedMs() < 1_000 * seconds - 500 || elapsedMs() > 1_000 * seconds + 2_000
+        ? `${name}: ${elapsedMs()} ms`
+        : [];
+    });
+    expect((await world.settle(Promise.all(waits), 90_000)).flat()).toEqual([]);
+  });
+
+  test("a follower that lacks a new lease still waits for its TTL", async () => {
+    const rig = await running(21, THREE);
+    const { world } = rig;
+    const { elapsedMs } = await goBack(rig, undefined, BY_TTL);
+    await rig.until(() => followersOf(rig).length === 2, 10_000);
+    await world.runFor(20_000);
+    const [leader, follower] = [rig.replicas.leader!, followersOf(rig)[0]!];
+    const { disk } = world.host(follower);
+    disk.stall(true);
+    const { id: lease } = await world.settle(rig.replicas.get(leader).client.lease.grant(100));
+    heartbeat(rig, lease, leader);
+    const member = rig.replicas.get(follower).autopilot.member!;
+    expect(member.raftHost.machine.lessor.lookup(lease)).toBeUndefined();
+    const locking = member.handle({ kind: "lock", name: encodeUtf8("lock"), lease }, { timeoutMs: 120_000 });
+    disk.stall(false);
+    await world.settle(locking, 120_000);
+    expect(Math.round(elapsedMs() / 1_000)).toBe(105);
+  });
+
+  test.each(["crashes", "clean restarts"])("%s do not begin the delay again, and do not shorten it", async (how) => {
+    const rig = await running(22);
+    const { elapsedMs } = await goBack(rig, undefined, BY_TTL);
+    let grantedAt: number | undefined;
+    for (let run = 0; run < 5 && grantedAt === undefined; run++) {
+      acquireLock(rig.replicas.get("a").client, "lock", { ttl: 60 }).then(
+        () => (grantedAt = elapsedMs()),
+        () => {},
+      );
+      if (await rig.world.until(() => grantedAt !== undefined, 20_000)) break;
+      if (how === "crashes") rig.replicas.kill("a", "process");
+      else await rig.close("a");
+      await rig.start(["a"]);
+      await rig.ready(15_000);
+    }
+    expect(grantedAt).toBeGreaterThan(64_500);
+  });
+
+  test("an old lock expires, so a rival with a shorter TTL waits too", async () => {
+    const rig = await running(23);
+    const lease = await grant(rig, 60);
+    await rig.world.settle(responseTo(rig, "kv/txn", goTxn("lock", lease)));
+    await recoverLost(rig);
+    const recoveredAt = rig.world.clock.now();
+    heartbeat(rig, lease);
+    // A lost write may have released the lock, so its former holder must not find it again.
+    expect(await rig.world.settle(responseTo(rig, "kv/txn", goTxn("lock", lease)), 1_000)).toMatchObject({
+      error: "etcdserver: requested lease not found",
+    });
+    await rig.world.settle(acquireLock(rig.replicas.get("a").client, "lock"), 62_000);
+    expect(rig.world.clock.now() - recoveredAt).toBeGreaterThan(59_000);
+  });
+
+  test("a failed keep-alive extends a lease with one plain key", async () => {
+    const rig = await running(24);
+    const lease = await grant(rig, 20);
+    await rig.world.settle(responseTo(rig, "kv/txn", oneKeyTxn("locks/one", lease)));
+    await recoverLost(rig);
+    const beating = heartbeat(rig, lease);
+    await rig.world.runFor(60_000);
+    const renewal = rig.replicas.get("a").client.lease.keepAliveOnce(lease);
+    await expect(rig.world.settle(renewal)).rejects.toMatchObject({ code: "LEASE_NOT_FOUND" });
+    expect(await keysOf(rig, "locks/")).toEqual(["locks/one"]);
+    beating.cancel();
+    await rig.world.runFor(21_000);
+    expect(await keysOf(rig, "locks/")).toEqual([]);
+  });
+
+  test("a second recovery begins the delay again, and a revoke of its timer ends it", async () => {
+    const rig = await running(25);
+    const { client } = rig.replicas.get("a");
+    await goBack(rig, undefined, BY_TTL);
+    await rig.world.runFor(100_000);
+    await goBack(rig, undefined, BY_TTL);
+    const locking = acquireLock(client, "lock", { ttl: 60 });
+    expect(await rig.world.settle(Promise.race([locking, sleep(rig.world.clock, 30_000)]), 31_000)).toBeUndefined();
+    await rig.world.settle(client.lease.revoke(LOCK_TIMER.id));
+    await rig.world.settle(locking, 2_000);
+  });
+});
+
+describe("when a running cluster goes back", () => {
+  const textsOf = async ({ world, replicas }: Rig): Promise<string[]> =>
+    (await world.settle(replicas.get("a").client.get("k/", { prefix: true }))).kvs.map(
+      (kv) => `${kv.keyText()}=${kv.text()}`,
+    );
+  const isRenewed = ({ world, replicas }: Rig, lease: LeaseId): Promise<boolean> =>
+    world.settle(
+      replicas
+        .get("a")
+        .client.lease.keepAliveOnce(lease)
+        .then(
+          () => true,
+          () => false,
+        ),
+    );
+
+  test("a live lease of at most 300 seconds keeps its present keys, on all members", async () => {
+    const rig = await running(30, THREE);
+    const { client } = rig.replicas.get("a");
+    const [old, long] = [await grant(rig, 300), await grant(rig, 301)];
+    const young = leaseId(9);
+    await rig.world.settle(client.put("k/changed", "old", { lease: old }));
+    await rig.world.settle(client.put("k/released", "old", { lease: old }));
+    await rig.world.settle(client.put("k/long", "old", { lease: long }));
+    await rig.world.settle(client.put("k/ttl", "old", { ttl: 100 }));
+    await goBack(rig, async () => {
+      await client.put("k/changed", "new", { lease: old });
+      await client.delete("k/released");
+      await client.put("k/long", "new", { lease: long });
+      await client.put("k/ttl", "new", { ttl: 100 });
+      await client.lease.grant(100, { id: young });
+      await client.put("k/young", "new", { lease: young });
+    });
+    expect(await textsOf(rig)).toEqual(["k/changed=new", "k/long=old", "k/ttl=old", "k/young=new"]);
+    expect([await isRenewed(rig, old), await isRenewed(rig, young), await isRenewed(rig, long)]).toEqual([
+      true,
+      true,
+      false,
+    ]);
+    await rig.until(() => followersOf(rig).length === 2, 10_000);
+    const hashes = () => THREE.map((host) => rig.replicas.get(host).autopilot.member?.raftHost.machine.stateHash);
+    await rig.until(() => new Set(hashes()).size === 1, 5_000);
+  });
+
+  test("a lease that has lost its place in a queue cannot be renewed", async () => {
+    const rig = await running(31);
+    const { client } = rig.replicas.get("a");
+    const lease = await grant(rig, 60);
+    await goBack(rig, async () => {
+      await client.put("k/plain", "new", { lease });
+      await services(client).lock("k/lock", { lease });
+    });
+    expect(await textsOf(rig)).toEqual(["k/plain=new"]);
+    expect(await isRenewed(rig, lease)).toBe(false);
+  });
+
+  test("with authentication, it keeps the lease of a user that the earlier state lacks", async () => {
+    const rig = await running(32);
+    const { client } = rig.replicas.get("a");
+    const member = () => rig.replicas.get("a").autopilot.member!;
+    const call = { timeoutMs: 5_000 };
+    const addUser = async (name: string): Promise<void> => {
+      await member().handle({ kind: "userAdd", name, password: "", options: { noPassword: true } }, call);
+      await member().handle({ kind: "userGrantRole", name, role: "root" }, call);
+    };
+    await rig.world.settle(addUser("root").then(() => member().handle({ kind: "authEnable" }, call)));
+    const lease = leaseId(9);
+    await goBack(rig, async () => {
+      await client.put("mistake", "");
+      await addUser("late");
+      await member().handle({ kind: "leaseGrant", id: lease, ttl: 60 }, call, { name: "late" });
+      await client.put("k/lock", "new", { lease });
+    });
+    expect(await textsOf(rig)).toEqual(["k/lock=new"]);
+    // The next new user gets the number of that one.
+    expect(member().raftHost.machine.lessor.lookup(lease)!.owner).toBe(ANONYMOUS);
+    expect(await isRenewed(rig, lease)).toBe(true);
   });
 });

@@ -14,6 +14,7 @@ import { LARGEST_LIMITS } from "../../../src/platform/limits.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import { restoreDataDir } from "../../../src/raft-host/data-dir/restore.ts";
+import { LOCK_TIMER, lockTimerOf, timeUsedBy } from "../../../src/state-machine/lock-delay.ts";
 import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
 import { type DataDir, leftoversOfCreation, openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
 import { FastClock } from "../../support/clock.ts";
@@ -105,7 +106,7 @@ test("a restored state has bumped and compacted revisions, full lease TTLs and t
   expect(kvs.map(({ modRevision }) => modRevision).every((at) => at <= 15)).toBe(true);
   expect(machine.lessor.lookup(leaseId(77))?.toRecord()).toMatchObject({ grantedTtl: 600, expiresAt: NO_CHECKPOINT });
   expect(machine.lessor.lookup(leaseId(77))?.serial).toBe(1);
-  expect(machine.lessor.counters).toEqual({ leaseClock: 0, lastSerial: 1 });
+  expect(machine.lessor.counters).toEqual({ leaseClock: 0, lastSerial: 2 });
   expect(machine.leaseKeys(leaseId(77)).map(decodeUtf8)).toEqual(["leased"]);
   expect(
     machine
@@ -120,6 +121,58 @@ test.each([20, 5e13])("members restored one by one agree, while the old cluster 
   const second = await restore(newDisk(seed), false, known + 1_000);
   expect(second.revision).toBe(first.revision);
   expect(first.revision).toBeGreaterThan(known + 500_000_000);
+});
+
+describe("the locks of a restored cluster", () => {
+  async function restored(fill: (member: Member) => void, bumpRevision?: number): Promise<StateMachine> {
+    const [disk, file] = [newDisk(seed), await snapshotFileOf(fill)];
+    const source = async function* () {
+      yield file;
+    };
+    const options = { name: "n1", bootstrap: { kind: "alone" }, bumpRevision } as const;
+    await restoreDataDir({ disk, checksum, hmac, random: seededRandom(9) }, source, options);
+    const { machine, dir } = await survey(disk);
+    await dir.close();
+    return machine;
+  }
+
+  /** The keys that are put on the leases 1 to 7. The key "gone" is deleted again. */
+  const PUTS = [[], ["one"], ["twice", "twice"], ["a", "b"], ["locks/5"], ["left", "gone"], ["moved"]];
+  function leases(member: Member): void {
+    for (const [i, keys] of PUTS.entries()) {
+      const lease = leaseId(i + 1);
+      member.apply({ kind: "leaseGrant", id: lease, ttl: 30 });
+      for (const key of keys) member.ask({ kind: "put", key: bytes(key), value: bytes(""), lease });
+    }
+    member.ask({ kind: "deleteRange", key: bytes("gone") });
+    member.ask({ kind: "put", key: bytes("moved"), value: bytes("") });
+  }
+  const renewableIn = ({ lessor }: StateMachine) => lessor.list().filter((id) => lessor.lookup(id)!.isRenewable);
+
+  /** A recovery that was 100 seconds ago. */
+  function recovered(member: Member): void {
+    const { lessor } = member.machine;
+    const timer = lessor.grant(LOCK_TIMER.id, LOCK_TIMER.grantedTtl);
+    lessor.endRenewals(timer.id);
+    const checkpoints = [{ id: timer.id, serial: timer.serial, remainingTtl: timer.grantedTtl - 100 }];
+    member.apply({ kind: "leaseCheckpoint", term: term(1), checkpoints, clock: 1_000 });
+  }
+  const timeUsedIn = ({ lessor }: StateMachine) => timeUsedBy(lockTimerOf(lessor)!, lessor);
+
+  test("after a bump, only a lease with one plain key can be renewed, and the lock delay begins", async () => {
+    const machine = await restored(leases);
+    expect(renewableIn(machine)).toEqual([2n, 3n, 6n]);
+    expect(machine.leaseKeys(leaseId(5)).map(decodeUtf8)).toEqual(["locks/5"]);
+    expect(timeUsedIn(machine)).toBe(0);
+    expect(timeUsedIn(await restored(recovered))).toBe(0);
+  });
+
+  test("without a bump, all leases can be renewed, and no lock delay begins", async () => {
+    const machine = await restored(leases, 0);
+    expect(renewableIn(machine)).toHaveLength(PUTS.length);
+    expect(lockTimerOf(machine.lessor)).toBeUndefined();
+    expect(timeUsedIn(await restored(recovered, 0))).toBe(100);
+  });
 });
 
 test("a restored cluster has its users, and still requires authentication", () => {

@@ -1,0 +1,49 @@
+/** The leases of a cluster that is restored with a bump. Writes may be lost, so locks are treated as after a recovery (decision 61). */
+import { NO_LEASE } from "../../base/ids.ts";
+import { KeyIndex } from "../../kv/key-index.ts";
+import { type LeaseRecord, NO_CHECKPOINT } from "../../lease/lease.ts";
+import { LessorLoader } from "../../lease/lessor.ts";
+import { hasOnePlainKey, LOCK_TIMER } from "../../state-machine/lock-delay.ts";
+import { decodeHead, decodeLease, encodeLease, leaseKey } from "../../state-machine/records.ts";
+import { KEY_SPACE } from "../../state-machine/state-store.ts";
+import type { StateRecord } from "../../storage/state-backend.ts";
+
+const RECORDS_PER_BATCH = 1_000;
+
+const recordOf = (lease: LeaseRecord): StateRecord => [leaseKey(lease.id), encodeLease(lease)];
+
+export class RestoredLeases {
+  readonly #keys: KeyIndex;
+  readonly #leases: LessorLoader;
+
+  /** `seed`: 8 random bytes for the hash tables. */
+  constructor(seed: Uint8Array) {
+    this.#keys = new KeyIndex(seed);
+    this.#leases = new LessorLoader(seed);
+  }
+
+  /** Call this with each record, in key order. Returns true for a lease, whose record then comes from `records`. */
+  takes(key: Uint8Array, payload: Uint8Array): boolean {
+    if (key[0] === KEY_SPACE.revision) {
+      const { key: name, main, sub, create, version, lease } = decodeHead(key, payload);
+      this.#leases.key(this.#keys.restore(name, main, sub, create, version, payload.length, lease !== NO_LEASE), lease);
+    } else if (key[0] === KEY_SPACE.lease) this.#leases.lease(decodeLease(key, payload));
+    return key[0] === KEY_SPACE.lease;
+  }
+
+  /** `serial` is for the timer of the lock delay. */
+  *records(serial: number): Generator<readonly StateRecord[], void, undefined> {
+    const batch = [recordOf({ ...LOCK_TIMER, serial, expiresAt: NO_CHECKPOINT, isRenewable: false })];
+    for (const lease of this.#leases.finish(UNSAVED).leases()) {
+      if (lease.id === LOCK_TIMER.id) continue;
+      // A lost write may have taken a lock with any lease, and only a failed keep-alive tells its holder. But one plain
+      // key may be a lock whose holder ignores that failure, and must keep its lock.
+      const isRenewable = lease.isRenewable && hasOnePlainKey(lease, this.#keys);
+      if (batch.push(recordOf({ ...lease.toRecord(), isRenewable })) === RECORDS_PER_BATCH) yield batch.splice(0);
+    }
+    yield batch;
+  }
+}
+
+/** The lessor is only read. */
+const UNSAVED = { write() {}, delete() {}, clockAdvanced() {} };
