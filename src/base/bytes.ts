@@ -20,6 +20,7 @@ export function isBytes(value: unknown): value is Uint8Array {
 const encoder = new TextEncoder();
 /** By default, a decoder strips a leading byte order mark. The decoded key would then name a different key. */
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const strictDecoder = new TextDecoder("utf-8", { ignoreBOM: true, fatal: true });
 
 /** Up to this length, a loop is faster than the encoder (0.2 against 0.8 µs for 18 letters). */
 const SHORT = 64;
@@ -38,6 +39,15 @@ export function encodeUtf8(text: string): Uint8Array {
 
 export function decodeUtf8(bytes: Uint8Array): string {
   return decoder.decode(bytes);
+}
+
+/** Like `decodeUtf8`, but returns `undefined` instead of replacing bytes that are not UTF-8. */
+export function decodeValidUtf8(bytes: Uint8Array): string | undefined {
+  try {
+    return strictDecoder.decode(bytes);
+  } catch {
+    return undefined;
+  }
 }
 
 /**

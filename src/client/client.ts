@@ -582,8 +582,8 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * Closes all connections. Calls in flight reject with `CANCELLED`. If a write was already sent, its outcome is
    * "unknown". Safe to call twice.
    *
-   * First, the signals of the client's sessions and locks abort. A function that runs in `withLock` or a call like it keeps
-   * its lock, and this waits up to 10 seconds for it, or as long as its node would. The other leases expire after their TTL, but a
+   * First, the signals of the client's sessions and locks abort. A function of `withLock`, a handle or a `Mutex` keeps
+   * its lock, and this waits up to 10 seconds for the release, or as long as its node would. The other leases expire after their TTL, but a
    * client of an embedded member revokes them. If a cancelled lock call is still deleting its keys, this waits for that,
    * for at most 5 seconds.
    */

@@ -48,7 +48,7 @@ import { iterate } from "./loops.ts";
 import type { ShardMetrics } from "./metrics.ts";
 import type { OpenSessions } from "./open-sessions.ts";
 import { Txn } from "./txn.ts";
-import { reader, type Validator } from "./value-schema.ts";
+import { type NoTypeGuard, reader, type Validator } from "./value-schema.ts";
 import type { WaitingLocks } from "./waiting-locks.ts";
 import {
   GET_AND_WATCH_OPTIONS,
@@ -189,20 +189,22 @@ export abstract class Keys {
 
   /**
    * Reads the value of one key as JSON. Returns `undefined` if the key does not exist. `validator` validates the value
-   * and gives it its type. It is a Standard Schema (zod, valibot and others), or a function. Throws `INVALID_VALUE` if
-   * the value is invalid, and the same errors as `get`.
+   * and gives it its type. It is a Standard Schema (zod, valibot and others), or a function that returns the value or throws.
+   * Throws `INVALID_VALUE` if the value is invalid, `INVALID_REQUEST` for a type guard, and the same errors as `get`.
    *
    * @example
    * const user = await client.getJson("users/7", v.object({ name: v.string() }));
    * console.log(user?.name);
    */
-  async getJson<T = unknown>(
+  async getJson<T = unknown, Guarded = never>(
     key: string | Uint8Array,
-    validator: Validator<T> = (value) => value as T,
+    validator?: NoTypeGuard<T, Guarded>,
     options: ReadOptions = {},
   ): Promise<T | undefined> {
     check(READ_OPTIONS, options);
-    const read = reader(validator, (kv) => kv.json());
+    const read = reader<T>(validator === undefined ? (value) => value as T : (validator as Validator<T>), (kv) =>
+      kv.json(),
+    );
     const [kv] = (await this.get(key, options)).kvs;
     if (kv === undefined) return undefined;
     const result = await read(kv);

@@ -3,7 +3,7 @@
  */
 
 import type { Abortable } from "../base/abort.ts";
-import { decodeUtf8, EMPTY, encodeUtf8, isBytes, ownBytes, unshared } from "../base/bytes.ts";
+import { decodeUtf8, decodeValidUtf8, EMPTY, encodeUtf8, isBytes, ownBytes, unshared } from "../base/bytes.ts";
 import { malformedRequest } from "../base/errors.ts";
 import type { LeaseId, Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
@@ -223,10 +223,12 @@ export class StoredKeyValue extends Printable implements KeyValue {
     return decodeUtf8(this.value);
   }
 
-  /** The value parsed as JSON. Throws `SyntaxError` if it is not JSON. */
+  /** The value parsed as JSON. Throws `SyntaxError` if it is not JSON in UTF-8. */
   json<T = unknown>(): T {
+    const text = decodeValidUtf8(this.value);
+    if (text === undefined) throw new SyntaxError("JSON must be encoded in UTF-8");
     // Some editors write a byte order mark, which is not valid JSON.
-    return JSON.parse(this.text().replace(/^\ufeff/, "")) as T;
+    return JSON.parse(text.replace(/^\ufeff/, "")) as T;
   }
 }
 

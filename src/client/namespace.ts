@@ -20,7 +20,7 @@ import {
 import type { LeaseHost, Leases } from "./lease.ts";
 import { prefixedRequest, strippedResult } from "./prefix.ts";
 import type { Txn } from "./txn.ts";
-import type { Validator } from "./value-schema.ts";
+import type { NoTypeGuard } from "./value-schema.ts";
 import type { GetAndWatchOptions, Watch, WatchOptions } from "./watch.ts";
 
 /**
@@ -33,9 +33,9 @@ export interface ClientView {
   /** Reads a value as text. {@link Keys.getText} has the details. */
   getText(key: string | Uint8Array, options?: ReadOptions): Promise<string | undefined>;
   /** Reads a value as JSON. {@link Keys.getJson} has the details. */
-  getJson<T = unknown>(
+  getJson<T = unknown, Guarded = never>(
     key: string | Uint8Array,
-    validator?: Validator<T>,
+    validator?: NoTypeGuard<T, Guarded>,
     options?: ReadOptions,
   ): Promise<T | undefined>;
   /** Iterates over the keys with a prefix. {@link Keys.list} has the details. */

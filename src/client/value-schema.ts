@@ -1,6 +1,7 @@
 /** Value validation: validates a stored value with a schema or a function, which gives it a type. */
 import { decodeUtf8 } from "../base/bytes.ts";
 import { malformedRequest, messageOf, StoreError } from "../base/errors.ts";
+import { quoted } from "../base/printable.ts";
 import type { StoredKeyValue } from "./kv.ts";
 
 /**
@@ -30,6 +31,13 @@ export interface StandardIssue {
 /** A Standard Schema (zod, valibot, arktype and others), or a function that returns the value or throws. */
 export type Validator<T> = StandardSchemaV1<unknown, T> | ((value: unknown) => T | Promise<T>);
 
+/**
+ * A `Validator`, but no type guard such as `(value) => typeof value === "number"`. A type guard returns whether the value is
+ * valid, and that result would replace the value. The compiler infers `Guarded` only from a type guard.
+ */
+export type NoTypeGuard<T, Guarded> = (Validator<T> | ((value: unknown) => value is Guarded)) &
+  ([Guarded] extends [never] ? unknown : "a type guard is no validator: return the value, or throw");
+
 /** A valid value, or the error (`INVALID_VALUE`) with the issues that the schema found. */
 export type Validated<T> =
   | { readonly value: T }
@@ -37,7 +45,7 @@ export type Validated<T> =
 
 /**
  * Returns a function that parses and validates key-values. `parse` turns a key-value into the validator's input. Throws
- * `INVALID_REQUEST` if the validator is neither a schema nor a function.
+ * `INVALID_REQUEST` if the validator is neither a schema nor a function. The returned function throws it for a type guard.
  */
 export function reader<T>(
   validator: Validator<T>,
@@ -45,13 +53,27 @@ export function reader<T>(
 ): (kv: StoredKeyValue) => Promise<Validated<T>> {
   const validate = resultOf(validator);
   return async (kv) => {
+    let input: unknown;
+    let value: T;
     try {
-      const result = await validate(parse(kv));
-      return result.issues === undefined ? { value: result.value } : invalid(kv, result.issues);
+      input = parse(kv);
+      const result = await validate(input);
+      if (result.issues !== undefined) return invalid(kv, result.issues);
+      value = result.value;
     } catch (cause) {
       return invalid(kv, [{ message: messageOf(cause) }], cause);
     }
+    // This is no invalid value, because a watcher would then keep the older one.
+    if (typeof value === "boolean" && value !== input && !isSchema(validator)) throw typeGuardError(kv);
+    return { value };
   };
+}
+
+function typeGuardError({ key }: StoredKeyValue): StoreError {
+  return malformedRequest(
+    `the validator of ${quoted(key)} has returned a boolean that is not the value, as type guards do. ` +
+      "A validator returns the value, or throws. To convert a value to a boolean, use a schema",
+  );
 }
 
 function resultOf<T>(validator: Validator<T>): (value: unknown) => Promise<StandardResult<T>> | StandardResult<T> {

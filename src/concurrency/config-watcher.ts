@@ -10,7 +10,13 @@ import { type Revision, revision } from "../base/ids.ts";
 import { check, flag, func, object, type Schema } from "../base/validate.ts";
 import { bytesOf, CALL, type RequestOptions, SIGNAL_OPTION, type StoredKeyValue } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
-import { reader, type StandardIssue, type Validated, type Validator } from "../client/value-schema.ts";
+import {
+  type NoTypeGuard,
+  reader,
+  type StandardIssue,
+  type Validated,
+  type Validator,
+} from "../client/value-schema.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
 import { ClientCallContext, clientSchema, isRetryable, warnOfFailure } from "./call-context.ts";
 
@@ -107,13 +113,13 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
    * Reads the key and starts watching it. A valid value is available in `current` immediately. An invalid value does
    * not throw: `updates()` reports it.
    *
-   * Throws `EMPTY_KEY`, and `INVALID_REQUEST` if `validator` is neither a schema nor a function. Also throws the errors
-   * of a read.
+   * Throws `EMPTY_KEY`, and `INVALID_REQUEST` if `validator` is neither a schema nor a function, or is a type guard.
+   * If only a later value shows the type guard, that error ends the watcher. Also throws the errors of a read.
    */
-  static async open<T, Prefix extends boolean = false>(
+  static async open<T, Prefix extends boolean = false, Guarded = never>(
     client: ClientView,
     key: string | Uint8Array,
-    validator: Validator<T>,
+    validator: NoTypeGuard<T, Guarded>,
     options: ConfigWatcherOptions<Prefix> = {},
   ): Promise<ConfigWatcher<T, Prefix>> {
     check(clientSchema, client, "client");
@@ -121,7 +127,7 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
     const { parse = parseJson, prefix = false, ...call }: ConfigWatcherOptions = options;
     const bytes = unshared(bytesOf(key, "key"));
     if (bytes.length === 0 && !prefix) throw new StoreError("EMPTY_KEY");
-    const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator, parse));
+    const watcher = new ConfigWatcher<T, Prefix>(client, bytes, prefix, reader(validator as Validator<T>, parse));
     void watcher.#run(await watcher.#readCurrent(call));
     return watcher;
   }
@@ -215,7 +221,8 @@ export class ConfigWatcher<T, Prefix extends boolean = false> implements AsyncDi
         else if (isRetryable(error, this.#client)) await context.pause(100);
         else if (context.ended === undefined) {
           this.#finish(error);
-          if (StoreError.is(error, "CANCELLED") || !this.#client.host.canFailOver()) return;
+          const isFinal = StoreError.is(error, "CANCELLED") || StoreError.is(error, "INVALID_REQUEST");
+          if (isFinal || !this.#client.host.canFailOver()) return;
           // The user may regain the permission. Retry rarely, because authentication is expensive for the member.
           next = 0;
           await context.pause(10_000);

@@ -1,11 +1,13 @@
 /** What `Mutex` and `Election` share: an object that acquires and releases one key on the caller's session, again and again. */
-import { EMPTY } from "../base/bytes.ts";
+import { Cancellation, onceAborted } from "../base/abort.ts";
+import { EMPTY, toByteString } from "../base/bytes.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
-import { forCaller, StoreError } from "../base/errors.ts";
+import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { bytesOf } from "../client/kv.ts";
 import { rejectYielding } from "../client/loops.ts";
 import {
+  confirmKeys,
   isQueueKeyLost,
   NAMED,
   nameOf,
@@ -13,20 +15,28 @@ import {
   type QueueKey,
   type QueueKind,
   queueKeyOf,
+  type RetryingSend,
   sessionLost,
   violated,
   withRetries,
 } from "../lock-queue/queue.ts";
 import type { WaitOptions } from "../lock-queue/retry.ts";
 import { SharedKeys, type SharedLease, SharedLeaseWaiter } from "../lock-queue/shared-lease.ts";
-import { CLEANUP_TIMEOUT_MS } from "../lock-queue/waiter.ts";
+import { awaitCleanup, CLEANUP_TIMEOUT_MS } from "../lock-queue/waiter.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { ClientCallContext, queueText, timeoutOf } from "./call-context.ts";
 import { ClientLockHost, Holder } from "./holder.ts";
-import type { Session } from "./session.ts";
+import { interrupted, type Session } from "./session.ts";
 
-/** The `Mutex` and `Election` objects of one session may have the same key. */
-const keysOf = new WeakMap<Session, SharedKeys>();
+/** What the `Mutex` and `Election` objects of one session have in common. */
+interface SessionKeys {
+  /** Several `Election` objects may have the same key. So may a call, and the cleanup of an earlier one. */
+  readonly keys: SharedKeys;
+  /** By key, the one `Mutex` that holds the lock or waits for it. */
+  readonly mutexes: Map<string, Contender>;
+}
+
+const keysOf = new WeakMap<Session, SessionKeys>();
 
 /** A `lock()` or `campaign()` in flight. */
 interface Entering {
@@ -45,6 +55,10 @@ export class Contender {
   readonly queueKey: QueueKey;
   /** The latest holder. It may already be released or lost. */
   #holder: Holder | undefined;
+  /** Aborts when the latest holder ends, or earlier if the client closes. */
+  #stopWork: Cancellation | undefined;
+  /** The latest `leave` of a holder. */
+  #left: { readonly holder: Holder | undefined; readonly done: Promise<unknown> } | undefined;
   #entering: Entering | undefined;
   #acquired:
     | { readonly waiter: SharedLeaseWaiter; readonly token: Revision; readonly header?: ResponseHeader }
@@ -55,7 +69,7 @@ export class Contender {
   constructor(session: Session, name: string | Uint8Array, kind: QueueKind) {
     this.session = session;
     this.queueKey = queueKeyOf(bytesOf(name, `name of ${NAMED[kind]}`), kind, session.lease);
-    if (!keysOf.has(session)) keysOf.set(session, new SharedKeys());
+    if (!keysOf.has(session)) keysOf.set(session, { keys: new SharedKeys(), mutexes: new Map() });
   }
 
   /** The fencing token: the key's create revision, while this object holds the lock or the leadership. */
@@ -73,7 +87,8 @@ export class Contender {
   }
 
   get signal(): AbortSignal {
-    return this.#holder?.signal ?? AbortSignal.abort(this.#notHeld());
+    void this.#holder?.isHeld;
+    return this.#stopWork?.signal ?? AbortSignal.abort(this.#notHeld());
   }
 
   assertHeld(): void {
@@ -104,17 +119,78 @@ export class Contender {
   lose(): void {
     if (this.#acquired === undefined) return;
     this.#acquired = undefined;
+    if (!this.isEntering) this.#vacate();
     this.#holder?.deleted();
   }
 
   #hold(token: Revision, revision: number, sentAt: number): void {
-    this.#holder = new Holder(this.session, [this.queueKey], { token, revision, sentAt });
+    const holder = new Holder(this.session, [this.queueKey], { token, revision, sentAt });
+    const stopWork = new Cancellation();
+    [this.#holder, this.#stopWork] = [holder, stopWork];
+    onceAborted(holder.ended, () => stopWork.abort(() => holder.ended.reason));
+    if (holder.ended.aborted) return;
+    if (this.queueKey.kind === "lock") this.#keepAtClose(holder, stopWork);
+    else this.#resignAtClose(holder);
+  }
+
+  /** The work under the lock may go on after its signal has aborted. So `close()` waits for `unlock`. */
+  #keepAtClose(holder: Holder, stopWork: Cancellation): void {
+    const remove = this.session.addLock({
+      describe: () => this.#text,
+      interrupt: () => stopWork.abort(interrupted),
+      isReleasing: () => holder.ended.aborted,
+    });
+    onceAborted(holder.ended, () => {
+      if (this.#left?.holder !== holder) remove();
+      else void awaitCleanup(this.session.client.host, this.#left.done).then(remove);
+    });
+  }
+
+  /** The session outlives the start of `close()` if it also has a lock. That must not delay the next leader. */
+  #resignAtClose(holder: Holder): void {
+    const { stopping, ended, client } = this.session;
+    const unsubscribe = onceAborted(stopping, () => {
+      if (ended.aborted) return;
+      holder.end(() => stopping.reason);
+      client.host.sessions.addCleanup(this.leave({}).catch(() => {}));
+    });
+    onceAborted(holder.ended, unsubscribe);
+  }
+
+  /** The `Mutex` of this session that holds this lock or waits for it. That may be this object. Undefined for an election. */
+  get #occupant(): Contender | undefined {
+    if (this.queueKey.kind !== "lock") return undefined;
+    return keysOf.get(this.session)!.mutexes.get(toByteString(this.queueKey.key));
+  }
+
+  #occupy(): void {
+    if (this.queueKey.kind === "lock") keysOf.get(this.session)!.mutexes.set(toByteString(this.queueKey.key), this);
+  }
+
+  #vacate(): void {
+    if (this.#occupant === this) keysOf.get(this.session)!.mutexes.delete(toByteString(this.queueKey.key));
+  }
+
+  /** Whether `caller` must not enter. If this returns false, the occupant may have changed. */
+  async #excludes(caller: Contender, context: ClientCallContext): Promise<boolean> {
+    const acquired = this.#acquired;
+    if (acquired === undefined || this.isEntering) return true;
+    // After its signal has reported a loss, a `Mutex` may lock again. Another one must not get the same fencing token.
+    if (caller === this && !this.#holder!.isHeld) this.#vacate();
+    // The holder may not know yet that its key was deleted.
+    else if (await confirmKeys([this.queueKey], acquired.token, this.#sendIn(context))) return this.#occupant === this;
+    else if (this.#acquired === acquired) this.lose();
+    return false;
+  }
+
+  #sendIn(context: ClientCallContext): RetryingSend {
+    return withRetries(context, (request, call) => this.session.client.request(request, call, "lock"));
   }
 
   #newWaiter(value: Uint8Array, waits: boolean): SharedLeaseWaiter {
     const { client, ttl, ended } = this.session;
     const lease: SharedLease = {
-      keys: keysOf.get(this.session)!,
+      keys: keysOf.get(this.session)!.keys,
       detached: () => new ClientCallContext(client, {}, ended),
       entered: (token) => {
         this.#entering!.isInQueue = true;
@@ -126,7 +202,7 @@ export class Contender {
   }
 
   /**
-   * Acquires the lock or the leadership. Unless the caller `waits`, returns false if another session holds it. The
+   * Acquires the lock or the leadership. Unless the caller `waits`, returns false if it is busy. The
    * caller keeps `value` alive during the wait, so it must be `unshared`.
    */
   async enter(value: Uint8Array, options: WaitOptions, waits: boolean): Promise<boolean> {
@@ -139,7 +215,18 @@ export class Contender {
     using _ = admitted;
     const what = (): string => `the wait for ${this.#text}`;
     const timeoutMs = timeoutOf(session.client, options, waits);
-    using context = new ClientCallContext(session.client, { ...options, timeoutMs, what }, session.ended);
+    using context = new ClientCallContext(session.client, { ...options, timeoutMs, what }, session.stopping);
+    // All callers on one session have the same key, so the queue would let them hold the lock together.
+    for (let occupant = this.#occupant; occupant !== undefined; occupant = this.#occupant) {
+      if (!(await occupant.#excludes(this, context))) continue;
+      // A caller may poll in a loop, which must let the occupant go on.
+      await context.pause(0);
+      if (!waits) return false;
+      throw malformedRequest(
+        `this session already holds ${this.#text}, or waits for it: use withLock, or give each task its own Session`,
+      );
+    }
+    this.#occupy();
     const waiter = this.#newWaiter(value, waits);
     const entering: Entering = { context, waiter, ended: deferred() };
     this.#entering = entering;
@@ -156,7 +243,7 @@ export class Contender {
       // After a pause, `isHeld` aborts the old signal, and a listener may resign. So it comes first.
       const isStillHeld = this.#holder?.token === token && this.#holder.isHeld;
       if (entering.isResigned) throw new StoreError("ELECTION_NOT_LEADER");
-      // A second `lock()` by the holder changes nothing.
+      // A second `campaign()` by the leader changes only the value.
       if (!isStillHeld) this.#hold(token, header.revision, sentAt);
       return true;
     } catch (error) {
@@ -168,6 +255,7 @@ export class Contender {
     } finally {
       entering.ended.resolve();
       this.#entering = undefined;
+      if (this.#acquired?.waiter !== waiter) this.#vacate();
     }
   }
 
@@ -180,15 +268,21 @@ export class Contender {
     const entering = this.#entering;
     const held = this.#acquired?.waiter;
     if (held === undefined && entering === undefined) return undefined;
-    const { client, signal } = this.session;
-    const wasAlive = !signal.aborted;
+    const { client, isAlive: wasAlive } = this.session;
     const timeoutMs = options.timeoutMs ?? CLEANUP_TIMEOUT_MS;
     using context = new ClientCallContext(client, { ...options, timeoutMs, what: () => `leaving ${this.#text}` });
     context.throwIfEnded();
     const wasDeleted = this.#holder?.isDeleted === true;
+    const done = deferred<void>();
+    this.#left = { holder: this.#holder, done: done.promise };
     // Another process takes over as soon as the key is deleted, so the signal aborts before that.
     this.#holder?.end(() => this.#notHeld());
-    if (entering === undefined) return (await this.#delete(held!, context, wasAlive)) && !wasDeleted;
+    if (entering === undefined) {
+      const deleting = this.#delete(held!, context, wasAlive);
+      // The next caller on this session enters after the deletion.
+      this.#vacate();
+      return (await deleting.finally(done.resolve)) && !wasDeleted;
+    }
 
     entering.isResigned = true;
     entering.context.end(new StoreError("CANCELLED"));
@@ -205,7 +299,7 @@ export class Contender {
   }
 
   async #delete(waiter: SharedLeaseWaiter, context: ClientCallContext, wasAlive: boolean): Promise<boolean> {
-    const { client, signal } = this.session;
+    const { client, ended } = this.session;
     const leaving = this.#leaving?.waiter === waiter ? this.#leaving.done : this.#leave(waiter);
     this.#leaving = { waiter, done: leaving };
     try {
@@ -213,7 +307,7 @@ export class Contender {
     } catch (error) {
       if (context.ended !== undefined) throw forCaller(context.ended, "unknown");
       this.#leaving = undefined;
-      if (!signal.aborted) throw error;
+      if (!ended.aborted) throw error;
     }
     // The session has ended, but its lease may still hold the key, so delete the key now.
     const existed = await this.#leave(waiter, context).catch((error: unknown) => {
@@ -228,12 +322,9 @@ export class Contender {
   async #leave(waiter: SharedLeaseWaiter, context?: ClientCallContext): Promise<boolean> {
     // The holder's signal has aborted before the next process can take over.
     if (this.#holder?.ended.aborted === false) throw violated("lock-signal");
-    const { client, signal } = this.session;
-    using sessionContext = new ClientCallContext(client, {}, signal);
-    const sendWithRetries = withRetries(context ?? sessionContext, (request, call) =>
-      client.request(request, call, "lock"),
-    );
-    const existed = await waiter.release(sendWithRetries, context === undefined);
+    const { client, ended } = this.session;
+    using sessionContext = new ClientCallContext(client, {}, ended);
+    const existed = await waiter.release(this.#sendIn(context ?? sessionContext), context === undefined);
     if (this.#acquired?.waiter === waiter) this.#acquired = undefined;
     return existed;
   }

@@ -15,7 +15,7 @@ import {
 import { iterate } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { op } from "../client/txn.ts";
-import { createdAt, isNewLeader, prefixOf } from "../lock-queue/queue.ts";
+import { createdAt, foreignKey, hasOtherName, isNewLeader, prefixOf } from "../lock-queue/queue.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
@@ -174,7 +174,10 @@ export class Election extends Printable {
     return fenceIn(this.session.client.host.prefix, createdAt(this.key, fencingToken));
   }
 
-  /** Reads the current leader. Throws `ELECTION_NO_LEADER` if there is none. */
+  /**
+   * Reads the current leader. Throws `ELECTION_NO_LEADER` if there is none, and `INVALID_REQUEST` if the oldest key under
+   * `<name>/` is no candidate of this election.
+   */
   async leader(options: RequestOptions = {}): Promise<LeaderResponse> {
     check(CALL_OPTIONS, options);
     return leaderOf(this.session.client, this.#contender.queueKey.prefix, options);
@@ -193,13 +196,20 @@ async function leaderOf(client: ClientView, prefix: Uint8Array, options: Request
   const { header, kvs } = await client.get(prefix, { ...FIRST, ...options });
   const kv = kvs[0];
   if (kv === undefined) throw new StoreError("ELECTION_NO_LEADER");
+  return asLeader(prefix, header, kv);
+}
+
+/** The oldest key under the prefix may be data, or belong to another election. Candidates behind it get the same error. */
+function asLeader(prefix: Uint8Array, header: ResponseHeader, kv: StoredKeyValue): LeaderResponse {
+  if (hasOtherName({ prefix }, kv)) throw foreignKey({ kind: "election", prefix }, kv);
   return { header, kv };
 }
 
 /**
  * Observes the leader of an election and its value: yields the current leader, then each change. While there is no
  * leader, the loop waits. A slow reader may miss some leaders, but never the latest one. The iteration stops when you
- * leave the loop or call `return()`. If `signal` aborts, it rejects with `CANCELLED`.
+ * leave the loop or call `return()`. If `signal` aborts, it rejects with `CANCELLED`. It rejects with `INVALID_REQUEST`
+ * if the oldest key under `<name>/` is no candidate of this election.
  *
  * @example
  * for await (const { kv } of observeElection(client, "locks/scheduler", { signal })) console.log("leader:", kv.text());
@@ -235,13 +245,13 @@ async function* leaders(client: ClientView, prefix: Uint8Array, signal: AbortSig
       // The caller may modify the bytes that it gets.
       const key = at.kv.key.slice();
       sent = { key, modRevision: at.kv.modRevision };
-      if (isNew) yield [{ header: at.header, kv: at.kv }];
+      if (isNew) yield [asLeader(prefix, at.header, at.kv)];
       await using watch = client.watch(key, { startRevision: at.next, signal: context.signal });
       leads: for await (const batch of watch) {
         for (const { type, kv } of batch.events) {
           if (type === "delete") break leads;
           sent = { key, modRevision: kv.modRevision };
-          yield [{ header: batch.header, kv }];
+          yield [asLeader(prefix, batch.header, kv)];
         }
       }
     } catch (error) {

@@ -199,11 +199,6 @@ export class Holder {
     return !this.ended.aborted;
   }
 
-  get signal(): AbortSignal {
-    void this.isHeld;
-    return this.ended.signal;
-  }
-
   assertHeld(): void {
     if (!this.isHeld) throw forCaller(this.ended.reason);
   }

@@ -62,9 +62,10 @@ interface Marker {
  * `SESSION_LOST` with the outcome "unknown" if `fn` has run, but another process may have taken over before the key was
  * written, or if `timeoutMs` has passed and the write still gets no response when the session ends.
  *
- * `timeoutMs` and `signal` limit the wait for other processes. Once `fn` has returned, they do not prevent the write of
- * the key. So **returning means that the job is finished**: if `fn` stops early because its `signal` has aborted, it
- * must throw. Errors after `fn` has returned have the outcome "unknown".
+ * If `fn` has read the `signal` of its argument, and that aborts before `fn` returns, the job may be half done. So the key
+ * is not written, and this call throws `CANCELLED`, or `SESSION_LOST` if the lock was lost. Otherwise returning means that
+ * the job is finished, and neither `timeoutMs` nor `signal` prevents the write of the key. Errors after `fn` has returned
+ * have the outcome "unknown".
  *
  * @example
  * await initializeOnce(client, "setup/v1", async ({ isOwner }) => {
@@ -117,10 +118,11 @@ export async function initializeOnce(
       if (state === "recorded") return false;
       // That request may have outlasted the lock. Then another process may be running the job.
       if (state === "lost" || lock.isLost) continue;
-      // `fn` would see an aborted signal. If it then returned, a job that has done nothing would count as finished.
+      // `fn` would begin with an aborted signal, and delay the close.
       if (client.host.sessions.isClosing) throw closing();
       lock.whyNoCommit = "initializeOnce needs its lock to record the run: use isOwner(), not commitAndRelease";
       await fn(lock);
+      if (lock.isInterrupted) throw unfinished(key, lock);
       // The caller's timeout and signal limit only the wait. They must not cancel the write of the marker, or the
       // finished job would run again.
       recording = recordRun(client, marker, lock).finally(() => lock[Symbol.asyncDispose]());
@@ -132,6 +134,11 @@ export async function initializeOnce(
     const outage = abortOf(lock.session.signal).then(() => (lock.isLost ? context.until(recording) : recording));
     return await Promise.race([recording, outage]).catch(throwAfterJob);
   }
+}
+
+function unfinished(key: Uint8Array, { isLost, signal }: LockHandle): StoreError {
+  const message = `quorate: the signal aborted before the function returned, so ${quoted(key)} is not recorded as done`;
+  return new StoreError(isLost ? "SESSION_LOST" : "CANCELLED", { outcome: "unknown", message, cause: signal.reason });
 }
 
 function abortOf(signal: AbortSignal): Promise<void> {

@@ -26,7 +26,7 @@ import {
 } from "./call-context.ts";
 import { type LockNames, namesOf, type OwnerCondition } from "./lock-names.ts";
 import { acquireOnOwnLease, type CommitOutcome, type OwnLeaseHolder, type OwnLeaseRequest } from "./own-lease.ts";
-import { closing, type Session } from "./session.ts";
+import { closing, interrupted, type Session } from "./session.ts";
 
 /**
  * `timeoutMs` limits the wait. If `signal` aborts during the wait, it cancels the wait. If it aborts later, the
@@ -96,7 +96,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * Aborts when you must stop the work that needs the lock or the leadership:
    * - When the session ends, and when `release` starts. That is before another process can take over.
    * - When the `signal` that you passed aborts.
-   * - When the client or its node begins to close. A function that runs under the lock still holds it, and can write.
+   * - When the client or its node begins to close. You still hold the lock, and can write. `close()` waits for the release.
    * - When another client deletes the key or revokes the lease. The next process then takes over immediately.
    *   The signal aborts when this process detects it, after `ttl` seconds at the latest. Until then, only
    *   `isOwner()` and the fencing token protect you.
@@ -104,6 +104,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    * A signal can abort only while the event loop runs. After long synchronous work, call `assertHeld()`.
    */
   get signal(): AbortSignal {
+    this.#isSignalRead = true;
     return this.#stopWork.signal;
   }
   /**
@@ -130,6 +131,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
   readonly #callerSignal: AbortSignal | undefined;
   readonly #hasNameArray: boolean;
   readonly #stopWork = new Cancellation();
+  #isSignalRead = false;
   #isGivenUp = false;
   #isLost = false;
 
@@ -156,6 +158,15 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    */
   get isLost(): boolean {
     return !this.#holder.isHeld && (this.#isLost || this.#holder.isDeleted);
+  }
+
+  /**
+   * True if the holder has read `signal`, and it has aborted. The holder may then have stopped its work halfway.
+   *
+   * @internal
+   */
+  get isInterrupted(): boolean {
+    return this.#isSignalRead && this.#stopWork.aborted;
   }
 
   /**
@@ -234,8 +245,6 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
     // This may abort the signal, whose listeners may release the lock. So it comes first.
     const { isHeld, ended } = this.#holder;
     if (this.#isGivenUp) throw malformedRequest("commitAndRelease needs a lock that is not released yet");
-    // `close()` of the client must wait for the commit, also if no function runs under the lock.
-    this.startJob();
     const outcome = deferred<CommitOutcome>();
     this.#holder.delayRelease(outcome.promise);
     const releasing = this.release();
@@ -340,10 +349,6 @@ function commitErrorOf(error: unknown): unknown {
 const released = (): StoreError =>
   new StoreError("CANCELLED", { message: "quorate: the lock or the leadership is released" });
 
-/** The function has run, so the outcome is unknown. */
-const interrupted = (cause?: unknown): StoreError =>
-  new StoreError("CANCELLED", { outcome: "unknown", message: "quorate: the client is closing", cause });
-
 /** Acquires an exclusive lock or a leadership inside another call, whose context limits the wait. */
 export async function acquireWithin(
   client: ClientView,
@@ -391,6 +396,13 @@ export async function acquireHolder(
   }
 }
 
+/** Call this before the application gets the handle. `close()` of the client then waits for its release. */
+export async function handOut<H extends SharedLockHandle<unknown>>(handle: H): Promise<H> {
+  if (handle.startJob()) return handle;
+  await handle[Symbol.asyncDispose]();
+  throw closing();
+}
+
 /**
  * Acquires a distributed lock with its own session, and returns a handle to it. Waits while another session holds the
  * lock. See `Mutex` for more about locks.
@@ -399,6 +411,9 @@ export async function acquireHolder(
  * deadlock each other. If it blocks one name while the holder of another does not change, it yields: it leaves the
  * queues, and enters them again. It throws `TOO_MANY_CONFLICTS` at its fifth yield. The lock is also the write lock for
  * `acquireReadLock`.
+ *
+ * `close()` of the client or its node aborts the lock's `signal`, and waits for the release, as it waits for the function
+ * of `withLock`. So release a long-held lock before `close()`, or when its `signal` aborts.
  *
  * The lock is not reentrant. If its holder acquires the same name again, it deadlocks, because that call cannot be
  * distinguished from another task of the same process. After about 10 seconds, the client logs a warning.
@@ -418,7 +433,7 @@ export async function acquireLock<N extends LockNames>(
   options: ExclusiveLockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>>> {
   const held = await acquireHolder(client, name, EXCLUSIVE, options);
-  return new LockHandle(held!, options.signal, Array.isArray(name));
+  return await handOut(new LockHandle<OwnerCondition<N>>(held!, options.signal, Array.isArray(name)));
 }
 
 /**
@@ -438,7 +453,7 @@ export async function tryAcquireLock<N extends LockNames>(
   options: ExclusiveLockOptions = {},
 ): Promise<LockHandle<OwnerCondition<N>> | undefined> {
   const held = await acquireHolder(client, name, { permits: undefined, waits: false }, options);
-  return held && new LockHandle(held, options.signal, Array.isArray(name));
+  return held && (await handOut(new LockHandle<OwnerCondition<N>>(held, options.signal, Array.isArray(name))));
 }
 
 /**

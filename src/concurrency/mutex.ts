@@ -1,5 +1,5 @@
 import { encodeUtf8, unshared } from "../base/bytes.ts";
-import { malformedRequest, StoreError } from "../base/errors.ts";
+import { StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
@@ -16,8 +16,10 @@ import { type Session, sessionSchema } from "./session.ts";
  * A distributed lock, identified by its name. Sessions wait for it in a FIFO queue, and the first session holds it. If
  * the holder crashes or is partitioned from the cluster, it loses the lock when its session expires.
  *
- * The session is the holder. Several `Mutex` objects of one session may hold the lock together, as in etcd, and the
- * last `unlock` releases it. If two tasks of one process need mutual exclusion, give each its own session.
+ * A session has one place in the queue. So while it holds the lock or waits for it, a second `lock()` on that session
+ * throws. If several tasks of one process take turns, use `withLock`.
+ *
+ * `close()` of the client or its node aborts `signal`, and waits for `unlock`, as it waits for the function of `withLock`.
  *
  * **After a process pause, a holder may not know yet that it has lost the lock.** To fence off its late writes, put
  * them in a transaction with the condition `isOwner()`. In another database, store `fencingToken` with each read and
@@ -69,12 +71,14 @@ export class Mutex extends Printable {
    * Aborts when this `Mutex` no longer holds the lock: with `LOCK_RELEASED` when `unlock` starts, and with
    * `SESSION_LOST` when the session ends or another client deletes `key`. `LockHandle.signal` says how soon. Each new
    * acquisition has a new signal, so read it after `lock()`. While the lock is not held, the signal is aborted.
+   *
+   * It also aborts with `CANCELLED` when the client or its node begins to close. The lock is then still held.
    */
   get signal(): AbortSignal {
     return this.#contender.signal;
   }
 
-  /** Throws the reason of `signal` if the lock may be lost. It checks the clock, and sends no request. */
+  /** Throws if the lock may be lost, or is released. It checks the clock, and sends no request. */
   assertHeld(): void {
     this.#contender.assertHeld();
   }
@@ -86,7 +90,8 @@ export class Mutex extends Printable {
    * deletes `key`. The session is then still alive, so you can lock again. Throws `CANCELLED` if `signal` aborts, and
    * `DEADLINE_EXCEEDED` after `timeoutMs`. The session then leaves the queue. If that takes more than 200 ms, it goes on
    * in the background, and the outcome is "unknown". Throws `INVALID_REQUEST` if a key under `<name>/` is data and not a
-   * lock, or if it belongs to a lock `<name>/<more>`. Throws `TOO_MANY_REQUESTS` like `acquireLock`.
+   * lock, or if it belongs to a lock `<name>/<more>`. Also throws it if this session already holds the lock, or
+   * waits for it. Throws `TOO_MANY_REQUESTS` like `acquireLock`.
    */
   async lock(options: WaitOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
@@ -94,8 +99,8 @@ export class Mutex extends Printable {
   }
 
   /**
-   * Acquires the lock only if it is free. Returns whether this session now holds the lock. Throws the same errors as
-   * `lock`. `timeoutMs` defaults to that of the client.
+   * Acquires the lock only if it is free. Returns false if any session holds it or waits for it, even this one. Throws the
+   * other errors of `lock`. `timeoutMs` defaults to that of the client.
    */
   async tryLock(options: WaitOptions = {}): Promise<boolean> {
     check(CALL_OPTIONS, options);
@@ -127,11 +132,6 @@ export class Mutex extends Printable {
   }
 
   #enter(options: WaitOptions, waits: boolean): Promise<boolean> {
-    if (this.#contender.isEntering) {
-      throw malformedRequest(
-        "an earlier lock() on this Mutex is still pending: give each task its own Session and Mutex",
-      );
-    }
     return this.#contender.enter(unshared(encodeUtf8(this.session.holder)), options, waits);
   }
 }

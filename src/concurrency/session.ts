@@ -1,5 +1,6 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { toHex } from "../base/bytes.ts";
+import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
@@ -33,6 +34,7 @@ export const sessionSchema: Schema<Session> = firstArgument("a session", "assert
 const TTL = 60;
 /** From this TTL on, the caller has probably meant milliseconds. */
 const LONG_TTL = 1_000;
+const CLIENT_CLOSING = "quorate: the session is closed because its client is closing";
 
 /** Without a warning, the mistake would show only after a crash. */
 export function warnOfLongTtl(client: ClientView, ttl: number): void {
@@ -49,6 +51,10 @@ type SessionLease = Pick<LeaseKeepAliveResponse, "id" | "ttl" | "deadline">;
 
 export const closing = (): StoreError =>
   new StoreError("CANCELLED", { message: "quorate: the client is closed or closing" });
+
+/** Why the signal of a lock aborts at `close()`. The work has begun, so the outcome is unknown. */
+export const interrupted = (cause?: unknown): StoreError =>
+  new StoreError("CANCELLED", { outcome: "unknown", message: "quorate: the client is closing", cause });
 
 /**
  * A lease that is kept alive until you close the session. It survives lost connections and leader changes. When the
@@ -78,7 +84,7 @@ export class Session implements AsyncDisposable {
    */
   readonly holder: string;
   /**
-   * Aborts like `signal`, but does not check the clock.
+   * Aborts when the session is lost or closed. It does not check the clock.
    *
    * @internal
    */
@@ -93,6 +99,9 @@ export class Session implements AsyncDisposable {
   #unregister: () => void;
   #closing: Promise<void> | undefined;
   #hasJob = false;
+  #stopping: Cancellation | undefined;
+  /** Set while a `Mutex` of this session holds its lock. */
+  #locks: { count: number; readonly released: Deferred<void> } | undefined;
   /** False for a lease that the caller passed in, and after `orphan()`: such a lease is meant to outlive the client. */
   #endsWithClient: boolean;
 
@@ -106,9 +115,10 @@ export class Session implements AsyncDisposable {
     this.holder = isGranted ? holder : `${holder} ${toHex(random.bytes(3))}`;
     this.#endsWithClient = isGranted;
     this.#unregister = sessions.add({
-      abort: (cause) => this.#abort(cause),
+      abort: (cause) => (cause === undefined && this.#locks !== undefined ? this.#interrupt() : this.#abort(cause)),
       discard: () => void (this.#endsWithClient && this[Symbol.asyncDispose]()),
       revoke: async () => {
+        if (this.#locks !== undefined) await this.#locks.released.promise;
         if (this.#endsWithClient || this.#closing !== undefined) await this[Symbol.asyncDispose]();
       },
     });
@@ -155,8 +165,8 @@ export class Session implements AsyncDisposable {
   }
 
   /**
-   * Call this before an application function runs under this session, and close the session when the function has
-   * finished. Returns false if the client is closing: the lease may then be revoked already, so the function must not run.
+   * Call this before the application works under this session, and close the session when that work has finished. Returns
+   * false if the client is closing: the lease may then be revoked already, so the work must not begin.
    *
    * @internal
    */
@@ -176,19 +186,62 @@ export class Session implements AsyncDisposable {
     return true;
   }
 
+  /**
+   * Like `startJob`, for one of several locks on a session that the application closes. The session must be alive.
+   * Returns a function to call once, when the lock is released or lost.
+   *
+   * @internal
+   */
+  addLock(job: Pick<Job, "describe" | "interrupt" | "isReleasing">): () => void {
+    const { sessions } = this.client.host;
+    const locks = (this.#locks ??= { count: 0, released: deferred() });
+    locks.count += 1;
+    const remove = sessions.addJob({
+      ...job,
+      abort: (cause) => {
+        // `close()` has stopped waiting. The work may go on, so the lease must expire.
+        if (cause === undefined) this.#endsWithClient = false;
+        this.#abort(cause);
+      },
+    });
+    if (sessions.isClosing) job.interrupt();
+    return () => {
+      remove();
+      if (--locks.count > 0) return;
+      this.#locks = undefined;
+      if (sessions.isClosing) this.#abort(undefined);
+      locks.released.resolve();
+    };
+  }
+
   /** Returns the lease id, as a decimal string, and the TTL. */
   toJSON(): unknown {
     return jsonOf({ lease: this.lease, ttl: this.ttl });
   }
 
-  /** Aborts when the session is lost or closed. The reason is a `StoreError` with the code `SESSION_LOST`. */
+  /**
+   * Aborts when the session is lost or closed, and when its client or its node begins to close. The reason is a
+   * `StoreError` with the code `SESSION_LOST`.
+   */
   get signal(): AbortSignal {
     this.#checkDeadline();
-    return this.ended.signal;
+    return this.stopping.signal;
   }
 
   /**
-   * Like `!signal.aborted`, without the cost of a signal.
+   * Aborts like `signal`, but does not check the clock. It aborts before `ended` if `close()` waits for a `Mutex`.
+   *
+   * @internal
+   */
+  get stopping(): Cancellation {
+    // Created late, because most sessions belong to one lock call, and never need it.
+    this.#stopping ??= new Cancellation();
+    if (this.ended.aborted) this.#stopping.abort(() => this.ended.reason);
+    return this.#stopping;
+  }
+
+  /**
+   * False once the session may have expired, or is closed.
    *
    * @internal
    */
@@ -238,7 +291,10 @@ export class Session implements AsyncDisposable {
     // The lease expires by itself, and Docker kills a process ten seconds after SIGTERM. So do not wait long for a
     // response.
     const timeoutMs = Math.min(this.ttl * 1000, this.ended.aborted ? 2_000 : 5_000);
+    const hadLocks = this.#locks !== undefined;
     this.#closing ??= this.#close(() => this.#revoke(timeoutMs));
+    // `close()` of the client waits for the locks. It must not cancel the revoke that releases them.
+    if (hadLocks) this.client.host.sessions.addCleanup(this.#closing.catch(() => {}));
     return this.#closing;
   }
 
@@ -281,8 +337,12 @@ export class Session implements AsyncDisposable {
     if (this.client.host.clock.now() >= this.expiresAt) this.#lose(undefined);
   }
 
+  #interrupt(): void {
+    this.stopping.abort(() => this.#lostError(CLIENT_CLOSING));
+  }
+
   #abort(cause: unknown): void {
-    this.#lose(cause, cause === undefined ? "quorate: the session is closed because its client is closing" : undefined);
+    this.#lose(cause, cause === undefined ? CLIENT_CLOSING : undefined);
   }
 
   #lose(cause: unknown, message?: string): void {
@@ -294,7 +354,12 @@ export class Session implements AsyncDisposable {
     if (this.ended.aborted) return;
     this.#firstRenewal?.cancel();
     this.#unsubscribeClient?.();
-    this.ended.abort(() => new StoreError("SESSION_LOST", { details: { leaseId: this.lease }, message, cause }));
+    this.ended.abort(() => this.#lostError(message, cause));
+    this.#stopping?.abort(() => this.ended.reason);
     void this.#keepAlive?.return();
+  }
+
+  #lostError(message: string | undefined, cause?: unknown): StoreError {
+    return new StoreError("SESSION_LOST", { details: { leaseId: this.lease }, message, cause });
   }
 }

@@ -3,7 +3,7 @@ import { check, func, positive } from "../base/validate.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { READERS } from "../lock-queue/sharing.ts";
 import { clientSchema } from "./call-context.ts";
-import { acquireHolder, type LockOptions, runHolding, SharedLockHandle } from "./lock.ts";
+import { acquireHolder, handOut, type LockOptions, runHolding, SharedLockHandle } from "./lock.ts";
 import type { LockNames, OwnerCondition } from "./lock-names.ts";
 
 async function acquire<N extends LockNames>(
@@ -14,7 +14,9 @@ async function acquire<N extends LockNames>(
   options: LockOptions,
 ): Promise<SharedLockHandle<OwnerCondition<N>> | undefined> {
   const holder = await acquireHolder(client, name, { permits, waits }, options);
-  return holder && new SharedLockHandle(holder, options.signal, Array.isArray(name));
+  return (
+    holder && (await handOut(new SharedLockHandle<OwnerCondition<N>>(holder, options.signal, Array.isArray(name))))
+  );
 }
 
 /**

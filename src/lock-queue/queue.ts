@@ -73,7 +73,7 @@ export function queueKeyOf(name: Uint8Array, kind: QueueKind, lease: LeaseId): Q
   return { kind, prefix, key: concatBytes([prefix, encodeUtf8(lease.toString(16))]), lease };
 }
 
-export function nameOf({ prefix }: QueueKey): Uint8Array {
+export function nameOf({ prefix }: Pick<QueueKey, "prefix">): Uint8Array {
   return prefix.subarray(0, -1);
 }
 
@@ -117,7 +117,7 @@ export const hasOtherName: IsForeign = (queueKey, before) =>
  * The error for a caller that would wait for a foreign key. Data may never be deleted. And the caller itself may hold
  * the lock with the longer name, such as `a/b` in the queue of `a`.
  */
-export function foreignKey(queueKey: QueueKey, before: KeyAhead): StoreError {
+export function foreignKey(queueKey: Pick<QueueKey, "kind" | "prefix">, before: KeyAhead): StoreError {
   const { kind } = queueKey;
   const [name, key] = [nameOf(queueKey), before.key].map(decodeUtf8);
   if (!endsWithLease(before)) {

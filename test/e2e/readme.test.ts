@@ -26,7 +26,9 @@ test("the replica is healthy, serves the web UI, and stops once and releases its
   const lock = `const { tryAcquireLock } = await import("quorate");
     const handover = node.handover.bind(node);
     node.handover = () => (console.log("stopping"), handover());
-    console.log((await tryAcquireLock(node.client(), "job", { ttl: 900 })) ? "acquired" : "busy");`;
+    const held = await tryAcquireLock(node.client(), "job", { ttl: 900 });
+    held?.signal.addEventListener("abort", () => held.release());
+    console.log(held ? "acquired" : "busy");`;
   appendFileSync(join(cwd, "replica.mjs"), lock);
   const endpoints = `127.0.0.1:${await freeBlock(1)}`;
   for (const signal of ["SIGUSR2", "SIGTERM", "SIGINT"] as const) {

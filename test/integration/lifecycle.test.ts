@@ -50,6 +50,7 @@ describe("node.close()", () => {
       );
       await leads.promise;
       const lock = await acquireLock(client.namespace("app/"), "lock", { ttl });
+      void aborted(lock).then(() => lock.release());
       await putEphemeral(client, "services/7", "here", { ttl });
       const session = await Session.open(client, { ttl });
       await client.put("on a session", "", { lease: session.lease });
@@ -76,17 +77,20 @@ describe("node.close()", () => {
     expect(await keysOf((await openNode({ dir })).client())).toEqual(["given", "orphan", "ttl"]);
   });
 
-  test("lets a function finish after its signal has aborted, and records a finished job", async () => {
+  test("lets a function finish that does not read its signal, and records a finished job", async () => {
     const dir = temporaryDir();
     const node = await openNode({ dir });
     const runs = deferred<void>();
-    const job = async (held: LockHandle) => {
+    const finishes = deferred<void>();
+    const job = async () => {
       runs.resolve();
-      await aborted(held);
+      await finishes.promise;
     };
     const initializing = initializeOnce(node.client(), "setup", job, { ttl });
     await runs.promise;
-    await node.close();
+    const closing = node.close();
+    finishes.resolve();
+    await closing;
     expect(await initializing).toBe(true);
     expect(await keysOf((await openNode({ dir })).client())).toEqual(["setup"]);
   });

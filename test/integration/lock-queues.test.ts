@@ -139,14 +139,14 @@ describe("an abandoned place in the queue", () => {
 });
 
 describe("one caller does not release what another holds", () => {
-  test("a lock that two objects of one session took is free once both have unlocked it", async () => {
+  test("of two objects of one session, only the first takes a lock, and releases it", async () => {
     const { client } = await open();
     const { session, holder } = await contended(client);
     const [one, two] = [new Mutex(session, "jobs"), new Mutex(session, "jobs")];
-    await Promise.all([one.lock(), two.lock()]);
-    expect(await one.unlock()).toBe(true);
+    expect(await Promise.all([one.tryLock(), two.tryLock()])).toEqual([true, false]);
+    await expect(two.unlock()).rejects.toMatchObject({ code: "LOCK_RELEASED" });
     expect(await holder.tryLock()).toBe(false);
-    expect(await two.unlock()).toBe(true);
+    expect(await one.unlock()).toBe(true);
     expect(await holder.tryLock()).toBe(true);
   });
 

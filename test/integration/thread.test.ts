@@ -90,6 +90,7 @@ test("serves calls, watches and locks, and keeps errors, logs and the member lis
   expect(await failure(Node.open({ dir, thread: true }))).toMatchObject({ code: "DATA_DIR_IN_USE" });
 
   const lock = await acquireLock(client, "lock");
+  lock.signal.addEventListener("abort", () => void lock.release());
   await Promise.all([node.close(), node.close()]);
   expect(lock.signal.aborted).toBe(true);
   expect(await node.closed).toBeUndefined();
@@ -182,6 +183,7 @@ test("with the autopilot, a spare runs in its thread from the start, and keeps i
   await expect.poll(() => [spare.role, spare.isReady], { timeout: 60_000 }).toEqual(["voter", true]);
   expect([spare.name, spare.peerUrl, threads()]).toEqual([name, peerUrl, 2]);
   expect((await spare.client().txn().if(lock.isOwner()).commit()).succeeded).toBe(true);
+  await lock.release();
   // The worker calls the application's function.
   await expect.poll(() => discoveries, { timeout: 60_000 }).toBeGreaterThan(before);
   expect(await failure(Node.open({ dir }))).toMatchObject({ code: "DATA_DIR_IN_USE" });

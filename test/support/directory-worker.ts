@@ -48,7 +48,7 @@ while (isRunning) {
   if ((prevKv?.version ?? 0) !== writes++) throw new Error(`write ${writes} follows version ${prevKv?.version}`);
   await delay(20);
 }
-await Promise.all([watch.close(), watching]);
+await Promise.all([watch.close(), watching, lock.release()]);
 await node.close();
 // The process must exit by itself.
 process.disconnect();

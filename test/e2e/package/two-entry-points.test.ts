@@ -19,8 +19,10 @@ test("a lock of one entry point waits and passes on with a client of the other",
   await first.release();
   const second = await waiting;
   expect(second.fencingToken).toBeGreaterThan(first.fencingToken);
-  await client.close();
+  const closing = client.close();
   expect(second.signal.aborted).toBe(true);
+  expect(await second.release()).toBe(true);
+  await closing;
 });
 
 test("a fence of one entry point keeps its namespace in a transaction of the other", async () => {

@@ -21,15 +21,24 @@ const scheduled = (name: string, id: string, what: string, ...edits: Edit[]): Mu
   probe: { kind: "rule", file: "test/unit/concurrency/initialize-once.test.ts", name },
 });
 
-/** Breaks a rule of `withShards`. */
-const shardsIn =
+const ruleIn =
   (file: string) =>
   (id: string, what: string, edit: Edit, name: string): Mutant => ({
-    id: `shards-${id}`,
+    id,
     what,
     edits: [edit],
     probe: { kind: "rule", file, name },
   });
+const atClose = ruleIn("test/robustness/simulation/running-locks.test.ts");
+const mutex = ruleIn("test/unit/concurrency/mutex.test.ts");
+const config = ruleIn("test/unit/concurrency/config-watcher.test.ts");
+const election = ruleIn("test/unit/concurrency/election.test.ts");
+
+/** Breaks a rule of `withShards`. */
+const shardsIn =
+  (file: string) =>
+  (id: string, what: string, edit: Edit, name: string): Mutant =>
+    ruleIn(file)(`shards-${id}`, what, edit, name);
 const shards = shardsIn("test/robustness/simulation/shards.test.ts");
 const quickShards = shardsIn("test/unit/concurrency/shards.test.ts");
 const assignment = shardsIn("test/unit/concurrency/shard-assignment.test.ts");
@@ -50,6 +59,80 @@ const commit = (id: string, what: string, edit: Edit, name?: string): Mutant => 
 });
 
 export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
+  atClose(
+    "close-frees-mutex",
+    "close() revokes the session of a Mutex",
+    { in: "Session.constructor", find: "cause === undefined && this.#locks !== undefined", replace: "false" },
+    "keeps the lock of.*with unlock",
+  ),
+  atClose(
+    "close-revokes-late",
+    "close() revokes the session of a Mutex when it stops waiting",
+    { in: "Session.addLock", find: "this.#endsWithClient = false", replace: "void 0" },
+    "with unlock.*expire if it is never released",
+  ),
+  atClose(
+    "close-cancels-unlock",
+    "close() does not wait for an unlock in flight",
+    { in: "Contender.#keepAtClose", find: "this.#left?.holder !== holder", replace: "true" },
+    "of a remote client.*with unlock",
+  ),
+  atClose(
+    "close-cancels-revoke",
+    "close() does not wait for the revoke that releases a Mutex",
+    { in: "Session.close", find: "if (hadLocks)", replace: "if (false)" },
+    "of a remote client.*with session.close",
+  ),
+  atClose(
+    "close-keeps-leader",
+    "an Election on the session of a Mutex does not resign at close()",
+    { in: "Contender.#hold", find: "this.#resignAtClose(holder)", replace: "return" },
+    "resigns an Election",
+  ),
+  mutex(
+    "mutex-shared",
+    "two Mutex objects of a session hold a lock together",
+    { in: "Contender.enter", find: "this.#occupy();", replace: "" },
+    "while its session holds",
+  ),
+  mutex(
+    "mutex-stays-busy",
+    "a Mutex whose key was deleted keeps its session from locking",
+    {
+      in: "Contender.#excludes",
+      find: "await confirmKeys([this.queueKey], acquired.token, this.#sendIn(context))",
+      replace: "true",
+    },
+    "can lock after a failed",
+  ),
+  scheduled("records nothing if the function returns", "once-interrupted", "an interrupted job is recorded as done", {
+    in: "initializeOnce",
+    find: "lock.isInterrupted",
+    replace: "false",
+  }),
+  scheduled("has not read its aborted signal", "once-unread-signal", "a finished job is not recorded after an abort", {
+    in: "SharedLockHandle.isInterrupted",
+    find: "this.#isSignalRead &&",
+    replace: "",
+  }),
+  election(
+    "data-leads",
+    "an observer reports data as the leader",
+    { in: "asLeader", find: "hasOtherName({ prefix }, kv)", replace: "false" },
+    "if it arrives while an observer waits",
+  ),
+  config(
+    "json-not-utf8",
+    "bytes that are not UTF-8 are parsed as JSON",
+    { in: "StoredKeyValue.json", find: "decodeValidUtf8(this.value)", replace: "this.text()" },
+    "are not JSON",
+  ),
+  config(
+    "type-guard",
+    "the result of a type guard replaces the value",
+    { in: "reader", find: "value !== input", replace: "false" },
+    "fails the call",
+  ),
   commit("unfenced", "commitAndRelease has no condition", {
     in: "SharedLockHandle.#commitIfOwner",
     find: ".if(keys.map((key) => createdAt(key, this.token)))",
@@ -75,7 +158,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   commit(
     "overtaken-by-close",
     "close() of the client does not wait for the commit",
-    { in: "SharedLockHandle.commit", find: "this.startJob();", replace: "" },
+    { in: "handOut", find: "handle.startJob()", replace: "true" },
     "of the client.*waits, also in a listener",
   ),
   commit(

@@ -218,7 +218,8 @@ describe("the client of a node", () => {
   test("releases its locks after a fatal error, and then fails each call and watch with STOPPED", async () => {
     const { world, router, admin } = await started(14);
     const client = router.client();
-    await world.settle(acquireLock(client, "lock"));
+    const lock = await world.settle(acquireLock(client, "lock"));
+    lock.signal.addEventListener("abort", () => void lock.release());
     await world.settle(router.stop());
     expect((await world.settle(admin.get("lock/", { prefix: true }))).kvs).toEqual([]);
     for (const stopped of [client, router.client()]) {
@@ -236,7 +237,8 @@ describe("the client of a node", () => {
   test("releases its locks when the router closes", async () => {
     const { world, router, admin } = await started(13);
     const client = router.client();
-    await world.settle(acquireLock(client, "lock"));
+    const lock = await world.settle(acquireLock(client, "lock"));
+    lock.signal.addEventListener("abort", () => void lock.release());
     await world.settle(router.close());
     expect((await world.settle(admin.get("lock/", { prefix: true }))).kvs).toEqual([]);
     for (const closed of [client, router.client()]) {

@@ -2,9 +2,18 @@
 import { describe, expect, test } from "vitest";
 import { messageOf } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { Election } from "../../../src/concurrency/election.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import { acquireLock, type SharedLockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
-import { withSemaphore } from "../../../src/concurrency/shared-lock.ts";
+import {
+  acquireLock,
+  type SharedLockHandle,
+  tryAcquireLock,
+  withLeadership,
+  withLock,
+} from "../../../src/concurrency/lock.ts";
+import { Mutex } from "../../../src/concurrency/mutex.ts";
+import { Session } from "../../../src/concurrency/session.ts";
+import { acquireSemaphore, withSemaphore } from "../../../src/concurrency/shared-lock.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, listed, type Rig, started, THREE, withSettings } from "../../support/replica-scenario.ts";
@@ -15,7 +24,8 @@ const NAME = "locks/job";
 const ttl = 2;
 const FOR_EVER = 1e9;
 
-type Work = (lock: SharedLockHandle) => Promise<string>;
+type Held = Pick<SharedLockHandle, "signal" | "assertHeld" | "isOwner">;
+type Work = (lock: Held) => Promise<string>;
 type Call = (client: Client, work: Work) => Promise<unknown>;
 const lock: Call = (client, work) => withLock(client, NAME, work, { ttl });
 const CALLS: [string, Call, unknown][] = [
@@ -25,8 +35,37 @@ const CALLS: [string, Call, unknown][] = [
   [
     "initializeOnce",
     (client, work) => initializeOnce(client, NAME, async (run) => void (await work(run)), { ttl }),
-    true,
+    // The test reads the function's signal.
+    expect.stringContaining("is not recorded as done"),
   ],
+];
+
+/** These locks have no function, so the application releases them. */
+const handle =
+  (acquire: (client: Client) => Promise<SharedLockHandle | undefined>): Call =>
+  async (client, work) => {
+    await using held = await acquire(client);
+    return await work(held!);
+  };
+const mutex =
+  (release: (mutex: Mutex) => Promise<unknown>): Call =>
+  async (client, work) => {
+    const held = new Mutex(await Session.open(client, { ttl }), NAME);
+    await held.lock();
+    const result = await work({
+      signal: held.signal,
+      assertHeld: () => held.assertHeld(),
+      isOwner: () => held.isOwner(),
+    });
+    await release(held);
+    return result;
+  };
+const HANDLES: [string, Call, unknown][] = [
+  ["acquireLock", handle((client) => acquireLock(client, NAME, { ttl })), "written"],
+  ["tryAcquireLock", handle((client) => tryAcquireLock(client, NAME, { ttl })), "written"],
+  ["acquireSemaphore", handle((client) => acquireSemaphore(client, NAME, 2, { ttl })), "written"],
+  ["a Mutex, with unlock()", mutex((held) => held.unlock()), "written"],
+  ["a Mutex, with session.close()", mutex((held) => held.session.close()), "written"],
 ];
 
 const clientOf = ({ replicas }: Rig, host: string): Client => replicas.get(host).client;
@@ -35,7 +74,7 @@ const isSealed = (rig: Rig): boolean => backupsOf(rig)[0]?.isSealed === true;
 
 /** Starts a function that ignores its signal, and makes a fenced write after `ms`. */
 async function startJob(rig: Rig, client: Client, ms: number, call: Call = lock) {
-  let held: SharedLockHandle | undefined;
+  let held: Held | undefined;
   let isRunning = true;
   const result = call(client, async (handle) => {
     held = handle;
@@ -58,16 +97,19 @@ async function msUntil({ world }: Rig, promise: Promise<unknown>): Promise<numbe
 }
 
 describe("close() of a replica", () => {
-  test.each(CALLS)("keeps the lock of %s until the function has returned", async (name, call, expected) => {
-    const rig = await started(1, THREE);
-    const job = await startJob(rig, clientOf(rig, "a"), 4_500, call);
-    const next = withLock(clientOf(rig, "b"), name === "initializeOnce" ? `${NAME}/.lock` : NAME, job.isRunning);
-    const closing = rig.replicas.close("a");
-    expect(job.held.signal.reason).toMatchObject({ code: "CANCELLED" });
-    expect(await rig.world.settle(next, 5_000)).toBe(false);
-    expect(await job.result).toBe(expected);
-    await rig.world.settle(closing, 1_000);
-  });
+  test.each([...CALLS, ...HANDLES])(
+    "keeps the lock of %s until the function has returned",
+    async (name, call, expected) => {
+      const rig = await started(1, THREE);
+      const job = await startJob(rig, clientOf(rig, "a"), 4_500, call);
+      const next = withLock(clientOf(rig, "b"), name === "initializeOnce" ? `${NAME}/.lock` : NAME, job.isRunning);
+      const closing = rig.replicas.close("a");
+      expect(job.held.signal.reason).toMatchObject({ code: "CANCELLED" });
+      expect(await rig.world.settle(next, 5_000)).toBe(false);
+      expect(await job.result).toEqual(expected);
+      await rig.world.settle(closing, 1_000);
+    },
+  );
 
   test.each([
     ["close()", undefined, undefined, 5_000],
@@ -91,28 +133,49 @@ describe("close() of a replica", () => {
     expect(await msUntil(rig, next)).toBeGreaterThan(6_000);
   });
 
-  test("releases a lock without a function at once, and ends the calls that wait", async () => {
+  test.each(HANDLES)("lets the lock of %s expire if it is never released", async (_, call) => {
     const rig = await started(3, THREE);
-    const client = clientOf(rig, "a");
-    await startJob(rig, client, 5_000);
-    await rig.world.settle(acquireLock(client, "locks/plain"));
-    const waiting = withLock(client, NAME, () => "ran").catch(({ code }) => code);
-    await rig.world.runFor(100);
-    void rig.replicas.close("a");
-    await rig.world.settle(acquireLock(clientOf(rig, "b"), "locks/plain"), 500);
-    expect(await rig.world.settle(waiting, 500)).toBe("CANCELLED");
+    const job = await startJob(rig, clientOf(rig, "a"), FOR_EVER, call);
+    const next = withLock(clientOf(rig, "b"), NAME, () => {});
+    expect(await msUntil(rig, rig.replicas.close("a"))).toBeGreaterThanOrEqual(4_999);
+    expect(job.held.assertHeld).toThrow("its client is closing");
+    expect(await msUntil(rig, next)).toBeGreaterThan(1_000);
   });
 
-  test.each(CALLS)("starts no function of %s whose lock it has begun to release", async (_, call) => {
-    const rig = await started(4, THREE);
-    const client = clientOf(rig, "a");
-    // The client closes between the acquisition and the start of the function.
-    Object.assign(client.host, { onAcquired: () => void Promise.resolve().then(() => rig.replicas.close("a")) });
-    let hasRun = false;
-    const result = call(client, async () => String((hasRun = true)));
-    const error = await rig.world.settle(result).catch((error) => error);
-    expect([hasRun, error]).toMatchObject([false, { code: "CANCELLED", outcome: "rejected" }]);
+  test("ends the calls that wait, and resigns an Election, also on the session of a Mutex", async () => {
+    const rig = await started(3, THREE);
+    const [client, other] = [clientOf(rig, "a"), clientOf(rig, "b")];
+    const session = await rig.world.settle(Session.open(client));
+    const [mutex, election] = [new Mutex(session, NAME), new Election(session, "locks/leader")];
+    await rig.world.settle(Promise.all([mutex.lock(), election.campaign("a"), acquireLock(other, "locks/busy")]));
+    await rig.world.settle(client.put("here", "a", { lease: session.lease }));
+    const calls = [withLock(client, NAME, () => {}), new Mutex(session, "locks/busy").lock()];
+    const waiting = Promise.all(calls.map((call) => call.catch(({ code }) => code)));
+    await rig.world.runFor(100);
+    const closing = rig.replicas.close("a");
+    expect([session, mutex, election].map(({ signal }) => signal.aborted)).toEqual([true, true, true]);
+    await rig.world.settle(acquireLock(other, "locks/leader"), 500);
+    expect(await rig.world.settle(waiting, 500)).toEqual(["CANCELLED", "SESSION_LOST"]);
+    await expect(new Mutex(session, "locks/free").lock()).rejects.toMatchObject({ code: "SESSION_LOST" });
+    mutex.assertHeld();
+    expect(await rig.world.settle(mutex.unlock(), 500)).toBe(true);
+    await rig.world.settle(closing, 1_000);
+    expect(await rig.world.settle(other.getText("here"))).toBeUndefined();
   });
+
+  test.each([...CALLS, ...HANDLES.slice(0, 3)])(
+    "starts no function of %s whose lock it has begun to release",
+    async (_, call) => {
+      const rig = await started(4, THREE);
+      const client = clientOf(rig, "a");
+      // The client closes between the acquisition and the start of the function.
+      Object.assign(client.host, { onAcquired: () => void Promise.resolve().then(() => rig.replicas.close("a")) });
+      let hasRun = false;
+      const result = call(client, async () => String((hasRun = true)));
+      const error = await rig.world.settle(result).catch((error) => error);
+      expect([hasRun, error]).toMatchObject([false, { code: "CANCELLED", outcome: "rejected" }]);
+    },
+  );
 
   test("fails withLeadership with CANCELLED if its function throws at the signal", async () => {
     const rig = await started(5, THREE);
@@ -134,17 +197,20 @@ describe("close() of a replica", () => {
   });
 });
 
-test("close() of a remote client keeps the lock until the function has returned, and then releases it", async () => {
-  const rig = await started(7, ["a"], () => ({ ...listed(["a"])(), listenClientUrl: "ws://a:7400" }));
-  const client = await simulatedClient(rig.world, "app", ["ws://a:7400"]);
-  const job = await startJob(rig, client, 6_000);
-  const next = withLock(clientOf(rig, "a"), NAME, job.isRunning);
-  const closing = client.close();
-  expect(job.held.signal.aborted).toBe(true);
-  expect(await rig.world.settle(next, 6_500)).toBe(false);
-  expect(await rig.world.settle(job.result, 100)).toBe("written");
-  await rig.world.settle(closing, 100);
-});
+test.each([CALLS[0]!, ...HANDLES])(
+  "close() of a remote client keeps the lock until the function has returned, and then releases it: %s",
+  async (_, call) => {
+    const rig = await started(7, ["a"], () => ({ ...listed(["a"])(), listenClientUrl: "ws://a:7400" }));
+    const client = await simulatedClient(rig.world, "app", ["ws://a:7400"]);
+    const job = await startJob(rig, client, 6_000, call);
+    const next = withLock(clientOf(rig, "a"), NAME, job.isRunning);
+    const closing = client.close();
+    expect(job.held.signal.aborted).toBe(true);
+    expect(await rig.world.settle(next, 6_500)).toBe(false);
+    expect(await rig.world.settle(job.result, 100)).toBe("written");
+    await rig.world.settle(closing, 100);
+  },
+);
 
 describe("when all replicas stop", () => {
   test.each([

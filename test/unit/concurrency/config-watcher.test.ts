@@ -290,3 +290,53 @@ describe("a ConfigWatcher under faults", () => {
     await stage.settle(config.close());
   });
 });
+
+test("bytes that are not UTF-8 are not JSON", async () => {
+  const warnings = processWarnings();
+  const { client } = await member();
+  await client.put("city", '"Z\ufffdrich"');
+  expect(await client.getJson("city")).toBe("Z\ufffdrich");
+  await client.put("city", Buffer.from('"Zürich"', "latin1"));
+  const error = await failure(client.getJson("city"));
+  expect(error).toMatchObject({ code: "INVALID_VALUE", message: expect.stringContaining("UTF-8") });
+  await using config = await ConfigWatcher.open(client, "city", v.string());
+  expect(await nextUpdates(config.updates(), 2)).toEqual(['"Z\ufffdrich"', "invalid"]);
+  await expect.poll(() => warnings.join()).toContain("is not JSON");
+});
+
+describe("a type guard as a validator", () => {
+  const isBoolean = (value: unknown): boolean => typeof value === "boolean";
+  const REFUSED = { code: "INVALID_REQUEST", message: expect.stringContaining("type guards") };
+
+  test("fails the call", async () => {
+    const { client } = await member();
+    await client.put("flag", "false");
+    await client.put("max", "10");
+    expect(await failure(client.getJson("flag", isBoolean))).toMatchObject(REFUSED);
+    expect(await failure(client.getJson("max", async (value) => isBoolean(value)))).toMatchObject(REFUSED);
+    expect(await failure(ConfigWatcher.open(client, "flag", isBoolean))).toMatchObject(REFUSED);
+    // A function may return the stored boolean, and a schema may convert.
+    expect(await client.getJson("flag", (value) => Boolean(value))).toBe(false);
+    expect(
+      await client.getJson(
+        "max",
+        v.pipe(
+          v.number(),
+          v.transform((max) => max > 0),
+        ),
+      ),
+    ).toBe(true);
+  });
+
+  test("ends a watcher for good, if only a later value shows it", async () => {
+    const stage = await Stage.open(470);
+    const { client } = await stage.client();
+    await stage.settle(client.put("flag", "true"));
+    const config = await stage.settle(ConfigWatcher.open(client, "flag", isBoolean));
+    for (const value of ["false", "true"]) {
+      await stage.settle(client.put("flag", value));
+      await stage.world.runFor(11_000);
+      expect(config.error).toMatchObject(REFUSED);
+    }
+  });
+});

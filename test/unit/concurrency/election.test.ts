@@ -235,3 +235,38 @@ describe("a candidate whose lease expires", () => {
     expect(await stage.failure(first.election.proclaim("first"))).toMatchObject({ code: "SESSION_LOST" });
   });
 });
+
+describe("data is never reported as a leader", () => {
+  const refused = (text: string) => ({ code: "INVALID_REQUEST", message: expect.stringContaining(text) });
+
+  test("if it is there first", async () => {
+    const { client } = await member();
+    const { election, session } = await candidate(client);
+    await client.put("boss/last-run", "monday");
+    await client.put("boss/last-run", "tuesday", { lease: session.lease });
+    expect(await failure(election.leader())).toMatchObject(refused('"boss/last-run"'));
+    expect(await failure(observeElection(client, "boss").next())).toMatchObject(refused('"boss/last-run"'));
+  });
+
+  test.each([true, false])("if it arrives while an observer waits (after a leader: %s)", async (hasLeader) => {
+    const { client } = await member();
+    const { election } = await candidate(client);
+    const observed = observeElection(client, "boss");
+    if (hasLeader) {
+      await election.campaign("ada");
+      expect(await values(observed, 1)).toEqual(["ada"]);
+    }
+    const next = failure(observed.next());
+    await client.get("x");
+    await client.put("boss/last-run", "monday");
+    await election.resign();
+    expect(await next).toMatchObject(refused('"boss/last-run"'));
+  });
+
+  test("nor is the leader of an election with a longer name", async () => {
+    const { client } = await member();
+    const { election, session } = await candidate(client);
+    await new Election(session, "boss/eu").campaign("ada");
+    expect(await failure(election.leader())).toMatchObject(refused('"boss/eu"'));
+  });
+});

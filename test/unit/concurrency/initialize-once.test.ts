@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
+import type { LockHandle } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { sleep } from "../../../src/platform/clock.ts";
@@ -37,6 +38,26 @@ describe("initializeOnce", () => {
       }),
     ).rejects.toBe(oops);
     expect(await initializeOnce(client, "setup", () => {})).toBe(true);
+  });
+
+  test.each(["signal", "close"])("records nothing if the function returns for its aborted signal: %s", async (how) => {
+    const { client, node } = await member();
+    const [own, stop] = [node.client(), new AbortController()];
+    const stopEarly = async ({ signal }: LockHandle): Promise<void> => {
+      if (how === "signal") stop.abort();
+      else void own.close();
+      expect(signal.aborted).toBe(true);
+    };
+    const error = await failure(initializeOnce(own, "setup", stopEarly, { signal: stop.signal }));
+    expect(error).toMatchObject({ code: "CANCELLED", outcome: "unknown" });
+    expect(error.message).toContain('"setup" is not recorded');
+    expect(await initializeOnce(client, "setup", () => {})).toBe(true);
+  });
+
+  test("records a function that has not read its aborted signal", async () => {
+    const { client } = await member();
+    const stop = new AbortController();
+    expect(await initializeOnce(client, "setup", () => stop.abort(), { signal: stop.signal })).toBe(true);
   });
 
   test("a function that writes below its name can be awaited and repeated", async () => {

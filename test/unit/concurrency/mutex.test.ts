@@ -155,36 +155,58 @@ describe("a mutex", () => {
     expect(await failure(a.mutex.unlock())).toMatchObject({ code: "LOCK_RELEASED" });
   });
 
-  test("is reentrant for the same session, which keeps it if the second call is cancelled", async () => {
+  const BUSY = { code: "INVALID_REQUEST", outcome: "rejected", message: expect.stringContaining("use withLock") };
+
+  test("rejects a second lock() while its session holds the lock, and keeps the first", async () => {
     const { client } = await member();
     const { mutex, session } = await contender(client);
+    const twin = new Mutex(session, "jobs");
     await mutex.lock();
     const { fencingToken } = mutex;
-    await mutex.lock();
-    await new Mutex(session, "jobs").lock();
-    expect(await failure(mutex.lock({ signal: AbortSignal.abort("enough") }))).toMatchObject({ code: "CANCELLED" });
-    expect(mutex.fencingToken).toBe(fencingToken);
+    for (const second of [mutex, twin]) {
+      expect(await failure(second.lock())).toMatchObject(BUSY);
+      expect(await second.tryLock()).toBe(false);
+      expect(await failure(second.lock({ signal: AbortSignal.abort("enough") }))).toMatchObject({ code: "CANCELLED" });
+    }
+    expect(await failure(twin.unlock())).toMatchObject({ code: "LOCK_RELEASED" });
+    expect([mutex.fencingToken, mutex.signal.aborted]).toEqual([fencingToken, false]);
     expect((await client.get(mutex.key)).kvs[0]?.createRevision).toBe(fencingToken);
+    expect(await new Mutex(session, "other").tryLock()).toBe(true);
   });
 
-  test("when two mutexes share a session, one giving up keeps the other's queue position", async () => {
+  test("rejects a second lock() while its session waits, and keeps the place of the first", async () => {
     const { client } = await member();
     const a = await contender(client);
     const b = await contender(client);
     const twin = new Mutex(b.session, "jobs");
     await a.mutex.lock();
     const waiting = b.mutex.lock();
+    // Once before the response, and once while waiting.
+    expect(await failure(twin.lock())).toMatchObject(BUSY);
     await queued(client, 2);
-    // Cancelled once before the response, and once while waiting.
-    const controller = new AbortController();
-    const early = failure(twin.lock({ signal: controller.signal }));
-    controller.abort();
-    await early;
-    expect(await failure(twin.lock({ timeoutMs: 20 }))).toMatchObject({ code: "DEADLINE_EXCEEDED" });
-    expect(await twin.tryLock()).toBe(false);
+    expect(await failure(twin.lock())).toMatchObject(BUSY);
+    expect([await twin.tryLock(), await b.mutex.tryLock()]).toEqual([false, false]);
     await a.mutex.unlock();
     await waiting;
     expect((await client.get(b.mutex.key)).kvs[0]?.createRevision).toBe(b.mutex.fencingToken);
+  });
+
+  test("another Mutex of the session can lock after a failed lock(), an unlock() or a loss", async () => {
+    const { client } = await member();
+    const a = await contender(client);
+    const { mutex, session } = await contender(client);
+    const twin = new Mutex(session, "jobs");
+    await a.mutex.lock();
+    expect(await failure(mutex.lock({ timeoutMs: 20 }))).toMatchObject({ code: "DEADLINE_EXCEEDED" });
+    await Promise.all([twin.lock(), a.mutex.unlock()]);
+    const tokens = [twin.fencingToken];
+    expect(await Promise.all([twin.unlock(), mutex.lock()])).toEqual([true, undefined]);
+    tokens.push(mutex.fencingToken);
+    await client.delete(mutex.key);
+    await twin.lock();
+    expect(mutex.signal.reason).toMatchObject({ code: "SESSION_LOST" });
+    expect(new Set([...tokens, twin.fencingToken]).size).toBe(3);
+    expect(await twin.unlock()).toBe(true);
   });
 
   test("a wait that is cancelled, or takes too long, leaves the queue", async () => {

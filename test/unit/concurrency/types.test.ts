@@ -13,6 +13,7 @@ import {
   type StandardSchemaV1,
   type StoreError,
   stm,
+  type Validator,
   ConfigWatcher as Watcher,
 } from "../../../src/index.ts";
 import type { Compare } from "../../../src/protocol/requests.ts";
@@ -87,4 +88,21 @@ test("getJson and a map of configurations have the types of their schemas", () =
   expectTypeOf(() => client.getJson("a", v.number())).returns.resolves.toEqualTypeOf<number | undefined>();
   const flags = () => Watcher.open(client, "flags/", v.boolean(), { prefix: true });
   expectTypeOf<Awaited<ReturnType<typeof flags>>["current"]>().toEqualTypeOf<ReadonlyMap<string, boolean>>();
+});
+
+test("a type guard is no validator", () => {
+  const isNumber = (value: unknown): value is number => typeof value === "number";
+  // @ts-expect-error its result would replace the value
+  void (() => client.getJson("a", isNumber));
+  // @ts-expect-error the compiler infers this one
+  void (() => client.namespace("a/").getJson("a", (value) => typeof value === "boolean"));
+  // @ts-expect-error as for getJson
+  void (() => Watcher.open(client, "a", isNumber));
+  expectTypeOf(() => client.getJson("a", (value) => Boolean(value))).returns.resolves.toEqualTypeOf<
+    boolean | undefined
+  >();
+  expectTypeOf(() => client.getJson<number>("a", Number)).returns.resolves.toEqualTypeOf<number | undefined>();
+  // A wrapper can pass a validator on.
+  const wrapper = <T>(validator: Validator<T>) => client.getJson("a", validator);
+  expectTypeOf(() => wrapper(v.string())).returns.resolves.toEqualTypeOf<string | undefined>();
 });

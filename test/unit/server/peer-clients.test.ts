@@ -38,7 +38,8 @@ test("peer certificates are enough for all permissions, and closing a learner re
   const { certFile: peerCertFile, keyFile: peerKeyFile, trustedCaFile: peerTrustedCaFile } = folder.member;
   const { voter, learner } = await voterAndLearner("wss", { tls: { peerCertFile, peerKeyFile, peerTrustedCaFile } });
   await enableUsers(voter.client(), { alice: "alice/" });
-  await acquireLock(learner.client(), "lock");
+  const lock = await acquireLock(learner.client(), "lock");
+  lock.signal.addEventListener("abort", () => void lock.release());
   await expect(learner.client({ user: "alice" }).put("a", "1")).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
   await learner.close();
   expect((await voter.client().get("lock/", { prefix: true })).kvs).toEqual([]);

@@ -94,6 +94,12 @@ export class Holders {
         await sleep(machine.clock, runMs);
         if (throws) throw OWN_ERROR;
         hasFinished = true;
+        if (signal.aborted) {
+          scene.finalChecks.push(() =>
+            scene.require(marker()?.text() !== String(token), "an aborted job was recorded"),
+          );
+          return;
+        }
         scene.finalChecks.push(() => {
           const key = scene.events.find(({ kv }) => kv.createRevision === token)!.kv.keyText();
           const hasExpired = scene.events.some(({ kv, expired }) => expired && kv.keyText() === key);
