@@ -78,7 +78,7 @@ export {
   type TxnOpResult,
   type TxnResponse,
 } from "./client/txn.ts";
-export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
+export type { NoTypeGuard, StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
 export type { GetAndWatchOptions, Watch, WatchEvent, WatchOptions, WatchResponse } from "./client/watch.ts";
 export type { WaitOptions } from "./concurrency/call-context.ts";
 export { type ConfigUpdate, ConfigWatcher, type ConfigWatcherOptions } from "./concurrency/config-watcher.ts";

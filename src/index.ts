@@ -48,7 +48,7 @@ export type {
   StoredKeyValue,
 } from "./client/kv.ts";
 export type { Namespace } from "./client/namespace.ts";
-export type { StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
+export type { NoTypeGuard, StandardIssue, StandardResult, StandardSchemaV1, Validator } from "./client/value-schema.ts";
 export type { KeyValue, ResponseHeader } from "./protocol/key-value.ts";
 export type { SortTarget } from "./protocol/requests.ts";
 export type { ChildEntry } from "./protocol/responses.ts";

@@ -376,12 +376,13 @@ export class Node implements AsyncDisposable {
    * Shuts the member down gracefully. It transfers leadership to another member (unless `transferLeadership` is false), responds
    * to the calls in flight and flushes its state. Safe to call twice.
    *
-   * Before that, it releases the locks, leaderships and `putEphemeral` keys of its own clients, whose signals abort.
+   * Before that, it releases the sessions, `Election` leaderships and `putEphemeral` keys of its own clients, whose signals abort.
    * Without a quorum, that fails after a few seconds, and the leases expire later. Orphaned sessions, sessions that were
    * opened with a `lease`, and keys with a `ttl` are not revoked.
    *
    * A function that runs in `withLock`, `withLeadership`, `withSemaphore`, `withReadLock` or `initializeOnce` keeps its lock, and
-   * can still write. This waits for it up to 10 seconds. With the autopilot, it waits until 5 seconds (a quarter of
+   * can still write. So does a handle or a `Mutex`. This waits for the release up to 10 seconds.
+   * With the autopilot, it waits until 5 seconds (a quarter of
    * `closeTimeoutMs`) after the first `handover()` or `close()`, but for at least one second.
    * Then the lock expires after its TTL. A node in memory without a port waits only one second.
    *

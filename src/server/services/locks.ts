@@ -16,6 +16,7 @@ import { type LeaseId, NO_LEASE, type Revision, revision } from "../../base/ids.
 import {
   createdAt,
   first,
+  foreignKey,
   hasNoLease,
   hasOtherName,
   isNewLeader,
@@ -204,8 +205,9 @@ export class LockService implements RaftHostObserver {
         return { header, result: { kind: "resign" } };
       }
       case "leader": {
-        const { header, result } = await this.#call(first(prefixOf(request.name, "election")), options);
-        const [kv] = result.kvs;
+        const prefix = prefixOf(request.name, "election");
+        const { header, result } = await this.#call(first(prefix), options);
+        const kv = leaderAmong(prefix, result.kvs);
         if (kv === undefined) throw new StoreError("ELECTION_NO_LEADER");
         return { header, result: { kind: "leader", kv } };
       }
@@ -235,7 +237,7 @@ export class LockService implements RaftHostObserver {
           }),
         );
         const { header, result } = await context.retry((call) => this.#call(first(prefix), this.#attempt(user, call)));
-        const [kv] = result.kvs;
+        const kv = leaderAmong(prefix, result.kvs);
         if (kv !== undefined && isNewLeader(sent, kv)) {
           sender.send(leaderUpdate(header, kv));
           sent = kv;
@@ -435,6 +437,12 @@ function stopped(): StoreError {
 function requireLeaderKey(leader: LeaderKey | undefined): LeaderKey {
   if (leader === undefined || leader === null) throw new StoreError("ELECTION_LEADER_MISSING");
   return leader;
+}
+
+/** The oldest key under the prefix may be data. Candidates behind it get the same error. */
+function leaderAmong(prefix: Uint8Array, [oldest]: readonly KeyValue[]): KeyValue | undefined {
+  if (oldest !== undefined && hasNoLease({ prefix }, oldest)) throw foreignKey({ kind: "election", prefix }, oldest);
+  return oldest;
 }
 
 function leaderUpdate(header: ResponseHeader, kv: KeyValue): Parameters<WatchSender["send"]>[0] {

@@ -121,6 +121,12 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     { in: "asLeader", find: "hasOtherName({ prefix }, kv)", replace: "false" },
     "if it arrives while an observer waits",
   ),
+  election(
+    "data-leads-at-member",
+    "a member reports data as the leader",
+    { in: "leaderAmong", find: "hasNoLease({ prefix }, oldest)", replace: "false" },
+    "if it is there first",
+  ),
   config(
     "json-not-utf8",
     "bytes that are not UTF-8 are parsed as JSON",

@@ -243,6 +243,9 @@ describe("data is never reported as a leader", () => {
     const { client } = await member();
     const { election, session } = await candidate(client);
     await client.put("boss/last-run", "monday");
+    expect(await failure(client.request({ kind: "leader", name: encodeUtf8("boss") }))).toMatchObject(
+      refused('"boss/last-run"'),
+    );
     await client.put("boss/last-run", "tuesday", { lease: session.lease });
     expect(await failure(election.leader())).toMatchObject(refused('"boss/last-run"'));
     expect(await failure(observeElection(client, "boss").next())).toMatchObject(refused('"boss/last-run"'));
