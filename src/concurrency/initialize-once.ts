@@ -11,6 +11,7 @@ import { createdAt } from "../lock-queue/queue.ts";
 import type { CallContext } from "../lock-queue/retry.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
 import { type Compare, TTL_MAX } from "../protocol/requests.ts";
+import { DEDICATED_IDS, dedicatedLease, RECORD_PREFIX } from "../protocol/ttl-puts.ts";
 import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
 import { acquireWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
 import { lockStatus } from "./lock-status.ts";
@@ -158,7 +159,7 @@ async function start(
   context: CallContext,
 ): Promise<"started" | "recorded" | "lost"> {
   if (started === undefined) return (await exists(client, key, context)) ? "recorded" : "started";
-  const found = await unlessRecorded(client, key, [lock.isOwner()], [op.put(started, "", { ttl })], context);
+  const found = await unlessRecorded(client, key, [lock.isOwner()], () => [record(client, started, "", ttl)], context);
   if (found === true) return "started";
   return found === undefined ? "lost" : "recorded";
 }
@@ -183,7 +184,7 @@ async function acquireOrSkip(
       if (holder === undefined) await context.pause(PROBE_MS);
       else if (await isRenewed(client, holder.lease, context)) {
         const conditions = [createdAt(holder.key, holder.createRevision), createdAt(started, 0)];
-        await unlessRecorded(client, key, conditions, [op.put(key, "skipped", { ttl })], context);
+        await unlessRecorded(client, key, conditions, () => [record(client, key, "skipped", ttl)], context);
       }
       // The marker may have expired by the time that this caller gets the lock.
     } while (!(await exists(client, key, context)));
@@ -215,12 +216,19 @@ async function isRenewed(client: ClientView, lease: LeaseId, context: CallContex
 async function recordRun(client: ClientView, { key, ttl, started }: Marker, lock: LockHandle): Promise<boolean> {
   using context = new ClientCallContext(client, {});
   const mine = String(lock.fencingToken);
-  const writes = [op.put(key, mine, { ttl }), ...(started === undefined ? [] : [op.delete(started)])];
+  const writes = (): Op[] => [record(client, key, mine, ttl), ...(started === undefined ? [] : [op.delete(started)])];
   const found = await unlessRecorded(client, key, [lock.isOwner()], writes, context);
   if (found !== undefined) return found === true || found === mine;
   throw new StoreError("SESSION_LOST", {
     message: "quorate: the session was lost while initializing: another process may have taken over",
   });
+}
+
+/** Each call chooses another lease. */
+function record(client: ClientView, key: Uint8Array, value: string, ttl: number | undefined): Op {
+  if (ttl === undefined) return op.put(key, value);
+  const lease = dedicatedLease(RECORD_PREFIX, Math.floor(client.host.random.next() * DEDICATED_IDS));
+  return { request: { kind: "put", key, value: encodeUtf8(value), ttl, lease } };
 }
 
 /**
@@ -231,21 +239,21 @@ async function unlessRecorded(
   client: ClientView,
   key: Uint8Array,
   conditions: readonly Compare[],
-  writes: readonly Op[],
+  writes: () => readonly Op[],
   context: CallContext,
 ): Promise<true | string | undefined> {
   const write = (call: WaitOptions) =>
     client
       .txn(call)
       .if(...conditions, compare.createRevision(key, "=", 0))
-      .then(...writes)
+      .then(...writes())
       // An earlier attempt may have written the key, but its response was lost.
       .else(op.get(key))
       .commit();
   for (;;) {
     const written = await context.retry(write).catch((error: unknown) => {
-      // On etcd, the new lease has expired during an outage.
-      if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
+      // On etcd, the new lease has expired during an outage. Or another record has its id.
+      if (!StoreError.is(error, "LEASE_NOT_FOUND") && !StoreError.is(error, "LEASE_EXISTS")) throw error;
     });
     if (written !== undefined) return written.succeeded || written.results[0].kvs[0]?.text();
   }

@@ -196,7 +196,7 @@ export async function restoreSnapshot(options: RestoreSnapshotOptions): Promise<
 
 /** `restoreSnapshot`, with options that are valid. */
 export async function restoreFrom(
-  { read, knownRevision, corrupt }: OpenSnapshot,
+  { read, knownRevision, time, corrupt }: OpenSnapshot,
   options: Omit<RestoreSnapshotOptions, "file">,
 ): Promise<RestoredMember> {
   const { dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
@@ -204,6 +204,7 @@ export async function restoreFrom(
   const world = nodeWorld({ dir });
   const restored = await restoreDataDir(world, read, {
     knownRevision,
+    time,
     wallNow: peers === undefined ? world.clock.wallNow() : undefined,
     name,
     bootstrap:

@@ -62,6 +62,8 @@ export interface ExpiryOptions {
   /** Seconds. A new leader gives a dedicated lease at least this long. */
   readonly minimumTtl: number;
   readonly checkpointIntervalMs?: number | undefined;
+  /** For the first leader after a stop: the milliseconds that the stop counts for this lease. */
+  readonly downtimeOf?: ((lease: Lease) => number) | undefined;
 }
 
 /** The timers of one leader, in one term. */
@@ -89,6 +91,7 @@ export class Expiry {
   #searched = 0;
   /** The leases up to this slot have their timers. */
   #adopted = 0;
+  #isAdopted = false;
   #now: number;
 
   /**
@@ -112,6 +115,11 @@ export class Expiry {
     return this.#revoking.size;
   }
 
+  /** Whether the leases that were overdue at the start of this term are revoked. */
+  isCaughtUp(): boolean {
+    return this.#isAdopted && this.#revoking.size === 0 && this.#deadlines.earliest > this.#promotedAt;
+  }
+
   /** When `due` or `checkpointsDue` has work next. Infinity if no lease has a timer. */
   get nextDueAt(): number {
     return Math.min(this.#deadlines.earliest, this.#checkpointTimes.earliest, this.#clockDueAt);
@@ -124,7 +132,8 @@ export class Expiry {
       const lease = this.#lessor.at(++this.#adopted);
       if (lease !== undefined) this.deadlineOf(lease);
     }
-    return this.#adopted === this.#lessor.lastSlot;
+    this.#isAdopted = this.#adopted === this.#lessor.lastSlot;
+    return this.#isAdopted;
   }
 
   granted(lease: Lease, now: number): void {
@@ -142,9 +151,16 @@ export class Expiry {
     const running = this.#revoking.get(lease.slot) ?? this.#deadlines.get(lease.slot);
     if (running < Infinity) return running;
     const ttlMs = lease.grantedTtl * 1000;
-    if (lease.expiresAt === NO_CHECKPOINT) this.#setDeadline(lease, this.#promotedAt + ttlMs);
+    const checkpointMs = lease.expiresAt === NO_CHECKPOINT ? Infinity : (lease.expiresAt - this.#promotedClock) * 1000;
+    const downtimeMs = this.#options.downtimeOf?.(lease) ?? 0;
+    if (downtimeMs > 0) {
+      const leftMs = Math.min(checkpointMs, ttlMs) - downtimeMs;
+      this.#deadlines.set(lease.slot, this.#promotedAt + Math.max(0, leftMs));
+      // The next leader does not know of the stop.
+      if (leftMs > 0) this.#checkpointTimes.set(lease.slot, this.#promotedAt);
+    } else if (lease.expiresAt === NO_CHECKPOINT) this.#setDeadline(lease, this.#promotedAt + ttlMs);
     else {
-      const leftMs = this.#withFloor(lease, (lease.expiresAt - this.#promotedClock) * 1000);
+      const leftMs = this.#withFloor(lease, checkpointMs);
       this.#deadlines.set(lease.slot, this.#promotedAt + Math.min(leftMs, ttlMs));
       // Also restarts a search that has passed this slot before its timer had started.
       this.#scheduleClock(Math.min(this.#clockDueAt, this.#promotedAt + this.#checkpointIntervalMs));
@@ -197,12 +213,13 @@ export class Expiry {
   checkpointsDue(now: number, limit: number): Checkpoints | undefined {
     const at = this.#tick(now);
     if (this.#checkpointing !== undefined) return undefined;
-    const clock = this.#clockAt(at);
+    const clock = this.clockAt(at);
     const checkpoints: Checkpoint[] = [];
     for (let left = limit; left > 0 && this.#checkpointTimes.earliest <= at; left--) {
       const lease = this.#lessor.at(this.#checkpointTimes.first())!;
       this.#checkpointTimes.set(lease.slot, Infinity);
-      if (this.#isFarAway(this.deadlineOf(lease), at)) checkpoints.push(this.#checkpointOf(lease, clock));
+      const isNeeded = this.#isFarAway(this.deadlineOf(lease), at) || (this.#options.downtimeOf?.(lease) ?? 0) > 0;
+      if (isNeeded) checkpoints.push(this.#checkpointOf(lease, clock));
     }
     if (checkpoints.length === 0 && !this.#isClockDue(at)) return undefined;
     this.#checkpointing = new Set(checkpoints.map(({ id }) => id));
@@ -229,7 +246,7 @@ export class Expiry {
    * however little time they have left.
    */
   handoverEntry(leases: readonly Lease[], now: number): Checkpoints {
-    const clock = this.#clockAt(this.#tick(now));
+    const clock = this.clockAt(this.#tick(now));
     const checkpoints = leases.filter(({ exists }) => exists).map((lease) => this.#checkpointOf(lease, clock));
     const entry = { clock, checkpoints };
     this.#handoverEntries.set(entry, new Set(checkpoints.map(({ id }) => id)));
@@ -247,6 +264,11 @@ export class Expiry {
     return { ttl: Math.max(0, Math.floor((this.deadlineOf(lease) - at) / 1000)), grantedTtl: lease.grantedTtl };
   }
 
+  /** The lease clock at this time. */
+  clockAt(time: number): number {
+    return this.#promotedClock + Math.floor(this.#secondsUntil(time));
+  }
+
   /** Returns the highest time seen so far, so that time never goes backwards. */
   #tick(now: number): number {
     if (now > this.#now) this.#now = now;
@@ -261,10 +283,6 @@ export class Expiry {
     if (leftMs >= this.#checkpointIntervalMs) return leftMs;
     const { isDedicated, minimumTtl } = this.#options;
     return isDedicated(lease) ? Math.max(leftMs, minimumTtl * 1000) : this.#checkpointIntervalMs;
-  }
-
-  #clockAt(time: number): number {
-    return this.#promotedClock + Math.floor(this.#secondsUntil(time));
   }
 
   #checkpointOf(lease: Lease, clock: number): Checkpoint {

@@ -34,6 +34,8 @@ export const serialAfter = (serial: number): number => (serial % SERIAL_MAX) + 1
 /** Called while a log entry is applied. An observer must not change the lessor. */
 export interface LeaseObserver {
   granted(lease: Lease): void;
+  /** Follows `granted`, if a put with a `ttl` has granted a dedicated lease. */
+  grantedToKey?(): void;
   /** The lease exists until this returns. */
   revoked(lease: Lease): void;
 }
@@ -60,6 +62,7 @@ const rowOf = (key: number): number => key % KEYS_PER_SLICE;
 export class Lessor {
   /** The leader's timers. */
   observer: LeaseObserver | undefined = undefined;
+  onOneKeyLeft: ((lease: Lease) => void) | undefined = undefined;
   readonly #records: LeaseRecords;
   readonly #table: LeaseTable;
   #clock: number;
@@ -192,7 +195,9 @@ export class Lessor {
     const slot = attachments.slotOf(key);
     if (slot === NO_SLOT) return;
     attachments.delete(key);
-    if (attachments.countOf(slot) === 0) (this.#emptied ??= []).push(slot, key);
+    const left = attachments.countOf(slot);
+    if (left === 0) (this.#emptied ??= []).push(slot, key);
+    else if (left === 1) this.onOneKeyLeft?.(this.at(slot)!);
   }
 
   /**

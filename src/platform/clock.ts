@@ -15,7 +15,7 @@ export interface Clock {
    * lacks it, and so do the deadlines that an application sees.
    */
   suspendedMs?(): number;
-  /** Unix time in milliseconds, which may jump. Only for logs, ids and the age of tokens. */
+  /** Unix time in milliseconds, which may jump. Only for logs, ids, the age of tokens and backups, and the length of a stop. */
   wallNow(): number;
   /** If the timer fires late, data that has already arrived is handled before `callback`. */
   after(ms: number, callback: () => void): Timer;

@@ -51,6 +51,12 @@ export function dedicatedLease(prefix: bigint, suffix: number): LeaseId {
   return ((prefix << 31n) | BigInt(suffix)) as LeaseId;
 }
 
+/**
+ * The prefix for the leases of `initializeOnce`'s records, instead of the key's. A stop of the cluster does not count for
+ * them, because a half-done job must resume after it.
+ */
+export const RECORD_PREFIX: bigint = 0x6f6e_6365n;
+
 export function isDedicated(lease: LeaseId, prefix: bigint): boolean {
   return lease !== NO_LEASE && lease >> 31n === prefix;
 }

@@ -3,7 +3,7 @@
  * rejected command throws before anything has changed.
  */
 import { StoreError } from "../base/errors.ts";
-import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
+import { type ClusterId, type LeaseId, type LogIndex, NO_LEASE, revision, type Term } from "../base/ids.ts";
 import type { ResultLimit } from "../kv/result-limit.ts";
 import type { Store } from "../kv/store.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
@@ -32,12 +32,14 @@ import { LOCK_TIMER, lockDelayLease } from "./lock-delay.ts";
 import type { MemberStore } from "./members.ts";
 import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
 import type { Generation } from "./records.ts";
+import type { TimestampStore } from "./timestamp.ts";
 
 export interface ApplyContext {
   readonly store: Store;
   readonly members: MemberStore;
   readonly alarms: AlarmStore;
   readonly lessor: Lessor;
+  readonly timestamps: TimestampStore;
   readonly clientSessions: ClientSessions;
   readonly users: Users;
   readonly bootstrap: (id: ClusterId, initialMembers: readonly Member[]) => void;
@@ -283,9 +285,16 @@ function* recoverLeases(context: ApplyContext, recovery: FoundRecovery, term: Te
 }
 
 /** Returns the leases that still exist. */
-function applyLeaseCheckpoint({ lessor }: ApplyContext, command: LeaseCheckpointCommand, term: Term): LeaseListResult {
+function applyLeaseCheckpoint(context: ApplyContext, command: LeaseCheckpointCommand, term: Term): LeaseListResult {
+  const { lessor, timestamps } = context;
   if (command.term !== term) throw new StoreError("LEADER_CHANGED");
   lessor.advanceClock(command.clock);
+  const last = command.checkpoints.at(-1);
+  if (last?.id === NO_LEASE) {
+    // A wall clock before 1970 is wrong, and its time cannot be stored. With the highest time, no stop counts.
+    const time = last.remainingTtl > 0 ? last.remainingTtl : Number.MAX_SAFE_INTEGER;
+    timestamps.last = { time, serial: last.serial, leaseClock: lessor.clock, term };
+  }
   const found = command.checkpoints.filter((checkpoint) => lessor.checkpoint(checkpoint, checkpoint.remainingTtl));
   return { kind: "leaseList", leases: found.map(({ id }) => id) };
 }

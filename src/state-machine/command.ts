@@ -77,7 +77,10 @@ interface Commands extends MembershipCommands, UsersCommands {
     term: Term;
     /** Advances the lease clock to this time first, which shortens all earlier checkpoints (decision 75). It never goes back. */
     clock: number;
-    /** A remaining TTL of 0 removes the checkpoint. Leases that were revoked meanwhile are skipped. */
+    /**
+     * A remaining TTL of 0 removes the checkpoint. Leases that were revoked meanwhile are skipped. The last one may be a
+     * timestamp (lease/timestamp.ts).
+     */
     checkpoints: readonly Checkpoint[];
   };
   /** A member raises and clears its own alarms. An operator may do that for any member. */

@@ -8,7 +8,14 @@ import type { Lease } from "../lease/lease.ts";
 import type { EmptiedLease, Lessor } from "../lease/lessor.ts";
 import { endsWithLease } from "../protocol/lock-keys.ts";
 import { type PutRequest, TTL_MAX } from "../protocol/requests.ts";
-import { DEDICATED_IDS, dedicatedLease, dedicatedPrefix, isDedicated, namedLease } from "../protocol/ttl-puts.ts";
+import {
+  DEDICATED_IDS,
+  dedicatedLease,
+  dedicatedPrefix,
+  isDedicated,
+  namedLease,
+  RECORD_PREFIX,
+} from "../protocol/ttl-puts.ts";
 import type { Envelope } from "./command.ts";
 
 /**
@@ -47,7 +54,10 @@ export class CommandLeases implements PutLeases {
   grant(put: PutRequest, ttl: number): { readonly id: LeaseId; readonly grantedTtl: number } {
     const { lessor, counts } = this.#context;
     counts.leasesGranted += 1;
-    return lessor.grant(namedLease(put) ?? this.#freeId(dedicatedPrefix(put.key)), ttl, this.#caller.user);
+    const named = namedLease(put);
+    const lease = lessor.grant(named ?? this.#freeId(dedicatedPrefix(put.key)), ttl, this.#caller.user);
+    if (named === undefined) lessor.observer?.grantedToKey?.();
+    return lease;
   }
 
   /** A keep-alive reports such a lease as lost. A new lock on it would expire while its holder works. */
@@ -84,10 +94,15 @@ export function revokeIfDedicated({ store, lessor, counts }: LeaseContext, { lea
 }
 
 /** Whether a put with a `ttl` has granted the lease, and its key is the only one. Then no lock or session depends on it. */
-export function isDedicatedToOnlyKey(store: Store, lease: Lease): boolean {
+export function isDedicatedToOnlyKey(store: Pick<Store, "keys">, lease: Lease): boolean {
   if (lease.keyCount !== 1) return false;
   const [key] = lease.keys;
   return isDedicated(lease.id, dedicatedPrefix(store.keys.nameOf(key!)));
+}
+
+/** Whether the lease is that of a key with a `ttl`, or of a record of `initializeOnce`. Nobody has to renew it. */
+export function hasNoHolder(store: Store, lease: Lease): boolean {
+  return isDedicatedToOnlyKey(store, lease) || (lease.keyCount === 1 && isDedicated(lease.id, RECORD_PREFIX));
 }
 
 export function* revokeDedicated(context: LeaseContext, budget: Budget): Slices<void> {

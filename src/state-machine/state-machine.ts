@@ -28,6 +28,7 @@ import { runTxn } from "../kv/txn.ts";
 import { KeyUsage } from "../kv/usage.ts";
 import type { LeaseTable } from "../lease/lease.ts";
 import { KEYS_PER_SLICE, Lessor, LessorLoader } from "../lease/lessor.ts";
+import type { Timestamp } from "../lease/timestamp.ts";
 import { childrenSpan } from "../protocol/folders.ts";
 import { ANONYMOUS } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -48,11 +49,11 @@ import {
   loadClientSessions,
 } from "./client-sessions.ts";
 import type { Command, Envelope } from "./command.ts";
-import { decodeEntry } from "./entry-codec.ts";
+import { decodeEntry, isCommand } from "./entry-codec.ts";
 import { endOf } from "./generation-errors.ts";
 import { type IndexPart, lastSubsOf, loadLeases, saveIndex } from "./index-checkpoint.ts";
 import { MemberStore } from "./members.ts";
-import { CommandLeases } from "./put-leases.ts";
+import { CommandLeases, isDedicatedToOnlyKey } from "./put-leases.ts";
 import {
   CLUSTER_KEY,
   type ClientRecord,
@@ -84,6 +85,7 @@ import {
 } from "./records.ts";
 import { StateHash } from "./state-hash.ts";
 import { HEADROOM, KEY_SPACE, type StateStore } from "./state-store.ts";
+import { decodeTimestamp, TIMESTAMP_KEY, TimestampStore } from "./timestamp.ts";
 
 /** Memory for the results of one transaction. A single range has no limit. */
 const TXN_RESULT_BYTES = 32 << 20;
@@ -175,6 +177,7 @@ export class StateMachineLoader {
   #compacted = -1;
   #clusterId: ClusterId = NO_CLUSTER;
   #generation: Generation = FIRST_GENERATION;
+  #timestamp: Timestamp | undefined;
   #highestRevision = 0;
   #isFromCheckpoint = false;
 
@@ -231,6 +234,7 @@ export class StateMachineLoader {
         else if (key[1] === COMPACTED_KEY[1]) this.#compacted = decodeCompacted(value);
         else if (key[1] === CLUSTER_KEY[1]) this.#clusterId = decodeCluster(value);
         else if (key[1] === GENERATION_KEY[1]) this.#generation = decodeGeneration(value);
+        else if (key[1] === TIMESTAMP_KEY[1]) this.#timestamp = decodeTimestamp(value);
         break;
     }
   }
@@ -255,6 +259,7 @@ export class StateMachineLoader {
       compacted: this.#compacted,
       clusterId: this.#clusterId,
       generation: this.#generation,
+      timestamp: this.#timestamp,
       members: this.#members,
       alarms: this.#alarms,
       clientSessions,
@@ -298,6 +303,7 @@ interface LoadedState {
   readonly compacted: number;
   readonly clusterId: ClusterId;
   readonly generation: Generation;
+  readonly timestamp: Timestamp | undefined;
   readonly members: readonly MemberRecord[];
   readonly alarms: readonly Alarm[];
   readonly clientSessions: LoadedClientSessions;
@@ -314,6 +320,7 @@ export class StateMachine {
   readonly #members: MemberStore;
   readonly alarms: AlarmStore;
   readonly lessor: Lessor;
+  readonly timestamps: TimestampStore;
   readonly clientSessions: ClientSessions;
   readonly users: Users;
   /** Authorization, as of the last applied entry. */
@@ -378,6 +385,7 @@ export class StateMachine {
     this.alarms = new AlarmStore(options.store, this.#hash);
     for (const alarm of loaded.alarms) this.alarms.load(alarm);
     this.lessor = new Lessor(new StateLeases(options.store, this.#hash), indexes.leases, meta);
+    this.timestamps = new TimestampStore(options.store, loaded.timestamp);
     this.clientSessions = new ClientSessions(
       options.store,
       this.#hash,
@@ -398,6 +406,11 @@ export class StateMachine {
       recentChangesBytes,
       compactedTombstonesBytes,
     );
+    this.lessor.onOneKeyLeft = (lease) => {
+      // While the lease had more keys, its renewals needed no timestamp.
+      if (this.timestamps.last !== undefined && isDedicatedToOnlyKey(this.store, lease))
+        this.timestamps.last = undefined;
+    };
     this.users = new Users(options.store, this.#hash);
     for (const record of loaded.users) this.users.load(record);
     this.access = new Access(this.users, this.lessor, this.store.keys);
@@ -412,6 +425,7 @@ export class StateMachine {
       members: this.#members,
       alarms: this.alarms,
       lessor: this.lessor,
+      timestamps: this.timestamps,
       clientSessions: this.clientSessions,
       users: this.users,
       bootstrap: (id, initialMembers) => this.#bootstrap(id, initialMembers),
@@ -482,7 +496,12 @@ export class StateMachine {
     if (!this.generation.isSealed || this.#current !== undefined || base.index <= this.#applied.index) {
       fail("machine-order", `cannot skip from entry ${this.#applied.index} to ${base.index}`);
     }
+    this.#beginTerm(base.term, true);
     this.#applied = { index: base.index, term: base.term };
+  }
+
+  #beginTerm(next: Term, isCovered: boolean): void {
+    this.timestamps.beginTerm(next, { term: this.#applied.term, leaseClock: this.lessor.clock }, isCovered);
   }
 
   /**
@@ -495,6 +514,11 @@ export class StateMachine {
       fail("machine-order", `entry ${entry.index} comes after ${this.#applied.index}`);
     }
     this.#envelopes = entry.data.length === 0 ? [] : (entry.envelopes ?? decodeOrFail(entry));
+    if (entry.term !== this.#applied.term) {
+      // A leader that writes timestamps begins its term with a checkpoint. Between two generations, no lease is renewed.
+      const isCovered = isCommand(entry.data, "leaseCheckpoint") || isCommand(entry.data, "clusterFound");
+      this.#beginTerm(entry.term, isCovered || this.generation.isSealed);
+    }
     this.#position = 0;
     this.#current = entry;
   }
@@ -589,7 +613,7 @@ export class StateMachine {
 
   #noteChange(command: Command, index: LogIndex): void {
     if (command.kind === "clusterFound" && command.recovery === undefined) this.changedAt = 0;
-    else if (!BOOKKEEPING.has(command.kind)) this.changedAt = index;
+    else if (!BOOKKEEPING.has(command.kind) || isRenewal(command)) this.changedAt = index;
   }
 
   /**
@@ -687,6 +711,7 @@ export class StateMachine {
   save(): void {
     if (this.#current !== undefined) fail("machine-order", `saved inside entry ${this.#current.index}`);
     this.clientSessions.save();
+    this.timestamps.save();
     const { revision, compactRevision } = this.store;
     const meta = { revision, compactRevision, hashA: this.#hashA, hashB: this.#hashB, ...this.lessor.counters };
     this.#backend.write(META_KEY, encodeMeta(meta));
@@ -856,4 +881,9 @@ function slicedRead<R>(
     close,
   };
   return sliced;
+}
+
+/** A backup without this command would let the lease expire before the time that its holder was told. */
+function isRenewal(command: Command): boolean {
+  return command.kind === "leaseCheckpoint" && command.checkpoints[0]?.remainingTtl === 0;
 }

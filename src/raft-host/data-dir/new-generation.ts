@@ -22,6 +22,7 @@ import { decodeEnvelope, encodeEnvelope, isCommand } from "../../state-machine/e
 import { lockDelayFor } from "../../state-machine/lock-delay.ts";
 import { CLUSTER_KEY, decodeGeneration, GENERATION_KEY } from "../../state-machine/records.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
+import { decodeTimestamp, encodeTimestamp, TIMESTAMP_KEY, timestampOfCopy } from "../../state-machine/timestamp.ts";
 import { createDataDir, type DataDir, rebaseDataDir } from "../../storage/data-dir.ts";
 import { readSnapshotFile } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
@@ -160,8 +161,15 @@ export async function createFounder(
       const generation = next.value.find(([key]) => equalBytes(key, GENERATION_KEY));
       if (generation !== undefined) inherited = decodeGeneration(generation[1]).recoveryRevision;
       // A member without a cluster id serves nobody. So nobody sees the state before the last entry is applied.
-      yield next.value.filter(([key]) => !equalBytes(key, CLUSTER_KEY) && !equalBytes(key, CONF_KEY));
+      yield next.value.filter(([key]) => !equalBytes(key, CLUSTER_KEY) && !equalBytes(key, CONF_KEY)).map(rebased);
     }
+  }
+
+  /** No leader has had the terms between the predecessor's and that of the base. */
+  function rebased(record: StateRecord): StateRecord {
+    const last = equalBytes(record[0], TIMESTAMP_KEY) ? decodeTimestamp(record[1]) : undefined;
+    if (last === undefined || last.term !== predecessor?.base.term) return record;
+    return [TIMESTAMP_KEY, encodeTimestamp({ ...last, term: base.term })];
   }
 
   await createDataDir(disk, {
@@ -188,12 +196,13 @@ export interface FounderCopy {
   readonly finish?: (sealed?: StateMachine) => Promise<void>;
 }
 
-/** Like `createFounder`, with the state that a chain of backups gives. Throws the errors of `replay`. */
+/** Like `createFounder`, with the state that a chain of backups gives. `time` is that state's. Throws the errors of `replay`. */
 export async function restoreFounder(
   world: ReplayWorld,
   peerId: ClusterId,
   command: FoundCommand,
   chain: ChainContent,
+  time: number,
 ): Promise<FounderCopy> {
   const conf = confOf(command);
   const { state, machine } = await replay(world, chain);
@@ -202,6 +211,9 @@ export async function restoreFounder(
     // As in `createFounder`, nobody must see the state before the last entry is applied.
     state.delete(CLUSTER_KEY);
     state.write(CONF_KEY, encodeConfState(conf));
+    const copy = { ...machine.lessor.counters, term: machine.applied.term, time, timestamp: machine.timestamps.last };
+    machine.timestamps.last = timestampOfCopy(copy, base.term);
+    machine.timestamps.save();
     await state.flush(base);
   } finally {
     await state.close();

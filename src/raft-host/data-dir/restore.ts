@@ -1,17 +1,16 @@
 /**
  * Restore from a backup. Creates the data directory for a member of a new cluster from a snapshot file: keys with their
- * revisions, users, and leases with their full TTL. Every member of the new cluster must be restored from the same file
- * with the same options.
+ * revisions, users, and leases. Every member of the new cluster must be restored from the same file, with the same options
+ * and the same release.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import { badConfig, StoreError } from "../../base/errors.ts";
-import { formatId, type MemberId } from "../../base/ids.ts";
-import { type LeaseRecord, NO_CHECKPOINT } from "../../lease/lease.ts";
+import { formatId, type MemberId, type Term } from "../../base/ids.ts";
 import { serialAfter } from "../../lease/lessor.ts";
+import type { Timestamp } from "../../lease/timestamp.ts";
 import type { World } from "../../platform/world.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import { encodeConfState } from "../../raft/codec.ts";
-import { LOCK_TIMER } from "../../state-machine/lock-delay.ts";
 import {
   CLUSTER_KEY,
   decodeLease,
@@ -20,13 +19,13 @@ import {
   encodeLease,
   encodeMeta,
   GENERATION_KEY,
-  leaseKey,
   META_KEY as MACHINE_KEY,
   type StateMachineMeta,
 } from "../../state-machine/records.ts";
 import { StateHash } from "../../state-machine/state-hash.ts";
 import { memberRecords } from "../../state-machine/state-machine.ts";
 import { KEY_SPACE } from "../../state-machine/state-store.ts";
+import { decodeTimestamp, encodeTimestamp, TIMESTAMP_KEY, timestampOfCopy } from "../../state-machine/timestamp.ts";
 import { clearCreation, createDataDir, leftoversOfCreation, probeDataDir } from "../../storage/data-dir.ts";
 import { inspectSnapshot, readSnapshotFile, type SnapshotSummary } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
@@ -63,6 +62,8 @@ export interface RestoreOptions {
   readonly wallNow?: number | undefined;
   /** The highest revision that the old cluster is known to have had. The default revision is above it. */
   readonly knownRevision?: number | undefined;
+  /** When the snapshot was current, as Unix time in milliseconds. Default: the last timestamp in its state. */
+  readonly time?: number | undefined;
   readonly name: string;
   /** The new cluster. */
   readonly bootstrap: Exclude<Bootstrap, { readonly kind: "join" }>;
@@ -143,7 +144,7 @@ export async function restoreDataDir(
       // The other members also start with the restored keys, so record that they have data. If one of them comes back
       // without data, it must not count as new.
       seenMembers: initial.conf.voters.filter((id) => id !== initial.memberId),
-      records: recordsOf(world, source(), snapshot, revision - snapshot.revision, options.withoutUsers === true),
+      records: recordsOf(world, source(), snapshot, revision - snapshot.revision, initial.base.term, options),
       seed: [...memberRecords(initial.members), [CONF_KEY, encodeConfState(initial.conf)]],
       checksum,
     }).catch(async (error: unknown) => {
@@ -173,20 +174,19 @@ export async function requireEmpty({ disk }: Pick<World, "disk">): Promise<void>
   });
 }
 
-const TIMER_KEY = leaseKey(LOCK_TIMER.id);
-
 /** The records of the snapshot, as the new cluster keeps them. */
 async function* recordsOf(
   { checksum, random }: Pick<World, "checksum" | "random">,
   source: AsyncIterable<Uint8Array>,
   expected: SnapshotSummary,
   bumpRevision: number,
-  withoutUsers: boolean,
+  firstTerm: Term,
+  { withoutUsers = false, time = 0 }: RestoreOptions,
 ): AsyncGenerator<readonly StateRecord[], void, undefined> {
   const reading = readSnapshotFile(source, checksum);
   let meta: StateMachineMeta | undefined;
-  const leases = bumpRevision > 0 ? new RestoredLeases(random.bytes(8)) : undefined;
-  let timer: LeaseRecord | undefined;
+  const leases = new RestoredLeases(random.bytes(8));
+  let timestamp: Timestamp | undefined;
   try {
     for (;;) {
       const next = await reading.next();
@@ -199,10 +199,10 @@ async function* recordsOf(
       const records: StateRecord[] = [];
       for (const [key, payload] of next.value) {
         if (key[0] === KEY_SPACE.machine && key[1] === MACHINE_KEY[1]) meta = decodeMeta(payload);
-        else if (leases === undefined && equalBytes(key, TIMER_KEY)) timer = decodeLease(key, payload);
+        else if (equalBytes(key, TIMESTAMP_KEY)) timestamp = decodeTimestamp(payload);
         else if (key[0] !== KEY_SPACE.machine || (key[1] !== CLUSTER_KEY[1] && key[1] !== GENERATION_KEY[1])) {
           const kept = restoredPayload(key, payload, withoutUsers);
-          if (kept !== undefined && leases?.takes(key, kept) !== true) records.push([key, kept]);
+          if (kept !== undefined && !leases.takes(key, kept)) records.push([key, kept]);
         }
       }
       yield records;
@@ -223,17 +223,12 @@ async function* recordsOf(
   const hash = new StateHash(found.hashA, found.hashB);
   hash.number(revision);
   hash.number(compactRevision);
-  // The checkpoints are gone, so the lease clock starts again too.
-  const restored = { ...found, revision, compactRevision, hashA: hash.a, hashB: hash.b, leaseClock: 0 };
-  if (leases !== undefined) {
-    restored.lastSerial = serialAfter(found.lastSerial);
-    yield* leases.records(restored.lastSerial);
-  } else if (timer !== undefined) {
-    // No write is lost, so an earlier lock delay goes on, and does not begin again.
-    const expiresAt = timer.expiresAt && Math.max(1, timer.expiresAt - found.leaseClock);
-    yield [[TIMER_KEY, encodeLease({ ...timer, expiresAt })]];
-  }
+  const restored = { ...found, revision, compactRevision, hashA: hash.a, hashB: hash.b };
+  if (bumpRevision > 0) restored.lastSerial = serialAfter(found.lastSerial);
+  yield* leases.records(bumpRevision > 0 ? restored.lastSerial : undefined);
   yield [[MACHINE_KEY, encodeMeta(restored)]];
+  const first = timestampOfCopy({ ...found, term: expected.term, time, timestamp }, firstTerm);
+  if (first !== undefined) yield [[TIMESTAMP_KEY, encodeTimestamp(first)]];
 }
 
 function snapshotChanged(): StoreError {
@@ -251,11 +246,10 @@ function restoredPayload(key: Uint8Array, payload: Uint8Array, withoutUsers: boo
     case KEY_SPACE.users:
       return withoutUsers ? undefined : payload;
     case KEY_SPACE.lease: {
-      // The lease could not be renewed after the snapshot was taken, so it gets its full TTL again.
       const lease = decodeLease(key, payload);
       // With `withoutUsers`, a new user will get the number of an old one. So remove the owner, or the lease would
       // belong to the new user.
-      return encodeLease({ ...lease, expiresAt: NO_CHECKPOINT, owner: withoutUsers ? ANONYMOUS : lease.owner });
+      return encodeLease({ ...lease, owner: withoutUsers ? ANONYMOUS : lease.owner });
     }
     case KEY_SPACE.member:
     case KEY_SPACE.conf:

@@ -1,9 +1,10 @@
-/** The leases of a cluster that is restored with a bump. Writes may be lost, so locks are treated as after a recovery (decision 61). */
+/** The leases of a restored cluster. With a bump, writes may be lost, so locks are treated as after a recovery (decision 61). */
 import { NO_LEASE } from "../../base/ids.ts";
 import { KeyIndex } from "../../kv/key-index.ts";
 import { type LeaseRecord, NO_CHECKPOINT } from "../../lease/lease.ts";
 import { LessorLoader } from "../../lease/lessor.ts";
 import { hasOnePlainKey, LOCK_TIMER } from "../../state-machine/lock-delay.ts";
+import { isDedicatedToOnlyKey } from "../../state-machine/put-leases.ts";
 import { decodeHead, decodeLease, encodeLease, leaseKey } from "../../state-machine/records.ts";
 import { KEY_SPACE } from "../../state-machine/state-store.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
@@ -31,15 +32,23 @@ export class RestoredLeases {
     return key[0] === KEY_SPACE.lease;
   }
 
-  /** `serial` is for the timer of the lock delay. */
-  *records(serial: number): Generator<readonly StateRecord[], void, undefined> {
-    const batch = [recordOf({ ...LOCK_TIMER, serial, expiresAt: NO_CHECKPOINT, isRenewable: false })];
+  /** `timerSerial` is set if writes may be lost. A new lock delay then begins, and its timer has this serial number. */
+  *records(timerSerial: number | undefined): Generator<readonly StateRecord[], void, undefined> {
+    const isWhole = timerSerial === undefined;
+    const batch = isWhole
+      ? []
+      : [recordOf({ ...LOCK_TIMER, serial: timerSerial, expiresAt: NO_CHECKPOINT, isRenewable: false })];
     for (const lease of this.#leases.finish(UNSAVED).leases()) {
-      if (lease.id === LOCK_TIMER.id) continue;
+      const isTimer = lease.id === LOCK_TIMER.id;
+      if (isTimer && !isWhole) continue;
+      // A holder could not renew its lease after the snapshot was taken, so that lease gets its full TTL again.
+      const keepsCheckpoint = isTimer || isDedicatedToOnlyKey({ keys: this.#keys }, lease);
+      const expiresAt = keepsCheckpoint ? lease.expiresAt : NO_CHECKPOINT;
       // A lost write may have taken a lock with any lease, and only a failed keep-alive tells its holder. But one plain
       // key may be a lock whose holder ignores that failure, and must keep its lock.
-      const isRenewable = lease.isRenewable && hasOnePlainKey(lease, this.#keys);
-      if (batch.push(recordOf({ ...lease.toRecord(), isRenewable })) === RECORDS_PER_BATCH) yield batch.splice(0);
+      const isRenewable = lease.isRenewable && (isWhole || hasOnePlainKey(lease, this.#keys));
+      const record = recordOf({ ...lease.toRecord(), expiresAt, isRenewable });
+      if (batch.push(record) === RECORDS_PER_BATCH) yield batch.splice(0);
     }
     yield batch;
   }

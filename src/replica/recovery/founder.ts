@@ -317,7 +317,13 @@ export class Founder {
         : fail("lifecycle", "the founder has no data");
     }
     const restore = ({ base, file, log }: ChainContent): Promise<FounderCopy> =>
-      restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) });
+      restoreFounder(
+        world,
+        peerId,
+        command,
+        { base, file: until(signal, file), log: until(signal, log) },
+        source.position.time,
+      );
     const restoreUnlessForked = async (content: ChainContent, other: History["other"]): Promise<FounderCopy> => {
       // Do not restart by itself if the target has two histories. The seal may be that of a copy of the cluster, and
       // only an operator knows which is right.

@@ -5,18 +5,21 @@
  * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
  * the new leader has renewed (B49).
  */
+import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
-import { Expiry } from "../../lease/expiry.ts";
+import { type Checkpoint, type Checkpoints, Expiry, type Renewal } from "../../lease/expiry.ts";
 import { handoverBatches } from "../../lease/handover.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
+import { downtimeSince } from "../../lease/timestamp.ts";
 import { minimumTtl } from "../../lease/ttl.ts";
 import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
-import { isDedicatedToOnlyKey } from "../../state-machine/put-leases.ts";
+import { hasNoHolder, isDedicatedToOnlyKey } from "../../state-machine/put-leases.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
+import { Timestamps } from "./timestamps.ts";
 
 /** The shortest time between two checks of the deadlines, and so how late a lease may expire in a healthy cluster. */
 const ROUND_MS = 250;
@@ -47,6 +50,7 @@ export interface LeaseExpirerOptions {
 export interface Primary {
   readonly term: Term;
   readonly expiry: Expiry;
+  readonly timestamps: Timestamps;
   /** By slot, the callers that wait for a revoke. */
   readonly revokeWaiters: Map<number, Set<() => void>>;
   /** By slot, the removals of lease checkpoints that are in flight. */
@@ -67,6 +71,9 @@ export class LeaseExpirer implements RaftHostObserver {
   /** The last round up to which this member had run without a pause, since a quorum confirmed its leadership. */
   #confirmedAt = -Infinity;
   #stopped = false;
+  /** Then the cluster has run since this member's start, and no later election ends a stop. */
+  #hasSeenLeader = false;
+  readonly #caughtUp = deferred<void>();
 
   constructor(options: LeaseExpirerOptions) {
     this.#options = options;
@@ -83,6 +90,18 @@ export class LeaseExpirer implements RaftHostObserver {
   stop(): void {
     this.#stopped = true;
     this.#demote();
+    this.#caughtUp.resolve();
+  }
+
+  /**
+   * For a sole voter at its start. Resolves once the keys that have expired during the stop are gone, because the first
+   * request may be for one of them. Does not wait longer than an election timeout for this member to lead.
+   */
+  async catchUp(): Promise<void> {
+    const { clock, raftHost, electionTimeoutMs } = this.#options;
+    if (raftHost.machine.timestamps.last === undefined || raftHost.machine.lessor.size === 0) return;
+    const timer = clock.after(electionTimeoutMs, () => this.#primary === undefined && this.#caughtUp.resolve());
+    await this.#caughtUp.promise.finally(() => timer.cancel());
   }
 
   /** All lease checkpoints of earlier leaders are applied now. */
@@ -100,6 +119,7 @@ export class LeaseExpirer implements RaftHostObserver {
         this.#primary?.expiry.granted(lease, this.#options.clock.now());
         this.#scheduleRound();
       },
+      grantedToKey: () => this.#primary?.timestamps.schedule(),
       revoked: (lease) => {
         if (this.#primary === undefined) return;
         this.#primary.expiry.revoked(lease);
@@ -115,23 +135,30 @@ export class LeaseExpirer implements RaftHostObserver {
     const { machine, soft } = raftHost;
     const { role, term } = soft;
     if (this.#primary !== undefined && !this.isCurrent(this.#primary)) this.#demote();
+    if (role !== "leader" && soft.leader !== undefined) this.#hasSeenLeader = true;
     if (this.#primary !== undefined || role !== "leader") return;
     // All lease checkpoints of earlier leaders come before the first entry of this term.
     if (machine.applied.term !== term) return;
     const expiry = new Expiry(machine.lessor, clock.now(), {
-      isDedicated: (lease) => isDedicatedToOnlyKey(machine.store, lease),
+      isDedicated: (lease) => hasNoHolder(machine.store, lease),
+      downtimeOf: this.#hasSeenLeader ? undefined : downtimeOfLeases(machine, clock.wallNow()),
       minimumTtl: minimumTtl(electionTimeoutMs),
       checkpointIntervalMs: leaseCheckpointIntervalMs,
     });
-    this.#primary = {
+    this.#hasSeenLeader = true;
+    const primary: Primary = {
       term,
       expiry,
+      timestamps: new Timestamps(clock, machine.lessor, () => this.#commitTimestamp(primary, [])),
       revokeWaiters: new Map(),
       clearing: new Map(),
       keysInFlight: 0,
       handover: undefined,
     };
-    this.#adopt(this.#primary);
+    this.#primary = primary;
+    // The last timestamp is from another clock, which this leader cannot watch for steps.
+    if (machine.timestamps.last !== undefined) primary.timestamps.schedule();
+    this.#adopt(primary);
   }
 
   /** Checkpoints the keys with a `ttl`, so that the next leader does not start them again. Concurrent callers share this. */
@@ -166,19 +193,34 @@ export class LeaseExpirer implements RaftHostObserver {
     return () => waiting.delete(callback);
   }
 
+  /** Moves the lease's deadline. If the log must know of that first, returns "checkpointed": call `clearCheckpoint`. */
+  renew({ expiry, timestamps }: Primary, lease: Lease, arrivedAt: number): Renewal {
+    const renewal = expiry.renew(lease, arrivedAt);
+    if (renewal !== "renewed" || timestamps.covers(arrivedAt)) return renewal;
+    return isDedicatedToOnlyKey(this.#options.raftHost.machine.store, lease) ? "checkpointed" : renewal;
+  }
+
   /** Proposes to remove the lease's checkpoint. Concurrent callers share one proposal. */
-  clearCheckpoint({ term, clearing }: Primary, { id, serial, slot }: Lease): Promise<void> {
+  clearCheckpoint(primary: Primary, { id, serial, slot }: Lease): Promise<void> {
+    const { clearing } = primary;
     const pending = clearing.get(slot);
     if (pending !== undefined) return pending;
-    const checkpoints = [{ id, serial, remainingTtl: 0 }];
-    const done = this.#options.raftHost
-      .propose({ kind: "leaseCheckpoint", term, clock: 0, checkpoints }, Infinity, { onlyInTerm: term })
-      .then(({ outcome }) => {
-        if (!outcome.ok) throw outcome.error;
-      })
-      .finally(() => clearing.delete(slot));
+    const done = this.#commitTimestamp(primary, [{ id, serial, remainingTtl: 0 }]).finally(() => clearing.delete(slot));
     clearing.set(slot, done);
     return done;
+  }
+
+  #commitTimestamp(primary: Primary, checkpoints: readonly Checkpoint[]): Promise<void> {
+    return this.#commit(primary, { clock: primary.expiry.clockAt(this.#options.clock.now()), checkpoints });
+  }
+
+  /** Each entry has a timestamp, because the last one must be of the same moment as the lease clock. */
+  #commit({ term, timestamps }: Primary, { clock, checkpoints }: Checkpoints): Promise<void> {
+    return timestamps.write(async (timestamp) => {
+      const command = { kind: "leaseCheckpoint", term, clock, checkpoints: [...checkpoints, timestamp] } as const;
+      const { outcome } = await this.#options.raftHost.propose(command, Infinity, { onlyInTerm: term });
+      if (!outcome.ok) throw outcome.error;
+    });
   }
 
   /** Sleeps until the next deadline. Call this whenever that may have become earlier. */
@@ -261,12 +303,18 @@ export class LeaseExpirer implements RaftHostObserver {
     } finally {
       primary.keysInFlight -= keyCount;
     }
-    if (this.isCurrent(primary)) this.#revokeDue(primary);
+    if (!this.isCurrent(primary)) return;
+    this.#revokeDue(primary);
+    this.#checkCaughtUp(primary);
+  }
+
+  #checkCaughtUp({ expiry }: Primary): void {
+    if (expiry.isCaughtUp()) this.#caughtUp.resolve();
   }
 
   #checkpointDue(primary: Primary): void {
-    const { term, expiry } = primary;
-    const { clock, raftHost } = this.#options;
+    const { expiry } = primary;
+    const { clock } = this.#options;
     const due = expiry.checkpointsDue(clock.now(), CHECKPOINTS_MAX);
     if (due === undefined) return;
     const settled = (outcome: "applied" | "rejected"): void => {
@@ -276,7 +324,7 @@ export class LeaseExpirer implements RaftHostObserver {
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
     // renewed, the keep-alive undoes it (`clearCheckpoint`). Only the end of the term makes its outcome unknown.
-    raftHost.propose({ kind: "leaseCheckpoint", term, ...due }, Infinity, { onlyInTerm: term }).then(
+    this.#commit(primary, due).then(
       () => settled("applied"),
       (error) => {
         if (isRejected(error)) settled("rejected");
@@ -288,7 +336,7 @@ export class LeaseExpirer implements RaftHostObserver {
     const { clock, raftHost } = this.#options;
     const { lessor, store } = raftHost.machine;
     const inFlight: Promise<void>[] = [];
-    for (const batch of handoverBatches(lessor, (lease) => isDedicatedToOnlyKey(store, lease), CHECKPOINTS_MAX)) {
+    for (const batch of handoverBatches(lessor, (lease) => hasNoHolder(store, lease), CHECKPOINTS_MAX)) {
       if (batch === "pause") await new Promise<void>((resolve) => clock.defer(resolve));
       else inFlight.push(this.#proposeHandoverEntry(primary, batch));
       if (inFlight.length === HANDOVER_ENTRIES_MAX) await inFlight.shift();
@@ -298,11 +346,11 @@ export class LeaseExpirer implements RaftHostObserver {
   }
 
   /** Never rejects. The leases of a rejected entry get no checkpoint. */
-  async #proposeHandoverEntry({ term, expiry }: Primary, leases: readonly Lease[]): Promise<void> {
-    const { clock, raftHost } = this.#options;
-    const entry = expiry.handoverEntry(leases, clock.now());
+  async #proposeHandoverEntry(primary: Primary, leases: readonly Lease[]): Promise<void> {
+    const { expiry } = primary;
+    const entry = expiry.handoverEntry(leases, this.#options.clock.now());
     try {
-      await raftHost.propose({ kind: "leaseCheckpoint", term, ...entry }, Infinity, { onlyInTerm: term });
+      await this.#commit(primary, entry);
     } catch (error) {
       if (!isRejected(error)) return;
     }
@@ -312,6 +360,7 @@ export class LeaseExpirer implements RaftHostObserver {
   #adopt(primary: Primary): void {
     if (this.#primary !== primary) return;
     if (!primary.expiry.adopt(LEASES_PER_ITERATION)) this.#options.clock.defer(() => this.#adopt(primary));
+    this.#checkCaughtUp(primary);
     this.#scheduleRound();
   }
 
@@ -319,10 +368,19 @@ export class LeaseExpirer implements RaftHostObserver {
     const primary = this.#primary;
     if (primary === undefined) return;
     this.#primary = undefined;
+    primary.timestamps.stop();
+    this.#caughtUp.resolve();
     this.#nextRound?.timer.cancel();
     this.#nextRound = undefined;
     for (const slot of primary.revokeWaiters.keys()) wakeRevokeWaiters(primary, slot);
   }
+}
+
+/** For the first leader after a stop. Only a key with a `ttl` loses time: other leases have a holder, who could not renew them. */
+function downtimeOfLeases(machine: StateMachine, wallNow: number): ((lease: Lease) => number) | undefined {
+  const { timestamps, lessor, store } = machine;
+  const downtime = timestamps.inherited && downtimeSince(timestamps.inherited, wallNow, lessor.counters.lastSerial);
+  return downtime && ((lease) => (downtime.covers(lease) && isDedicatedToOnlyKey(store, lease) ? downtime.ms : 0));
 }
 
 function wakeRevokeWaiters({ revokeWaiters }: Primary, slot: number): void {

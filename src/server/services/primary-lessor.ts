@@ -146,7 +146,7 @@ export class PrimaryLessorService implements RaftHostObserver {
         if (this.#extendable(id) === undefined) return { kind: "leaseKeepAlive", id, ttl: 0 };
         continue;
       }
-      switch (primary.expiry.renew(lease, arrivedAt)) {
+      switch (this.#expirer.renew(primary, lease, arrivedAt)) {
         case "revoking":
           await this.#waitForRevoke(primary, lease, deadline);
           break;

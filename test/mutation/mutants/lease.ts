@@ -100,8 +100,8 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         in: "Expiry.checkpointsDue",
-        find: "this.#clockAt(at)",
-        replace: "this.#clockAt(at + this.#checkpointIntervalMs)",
+        find: "this.clockAt(at)",
+        replace: "this.clockAt(at + this.#checkpointIntervalMs)",
       },
     ],
     probe: { kind: "small", cases: ["leases/clock-leaders"] },
@@ -115,8 +115,66 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   {
     id: "l-clock-rounds-up",
     what: "the lease clock is ahead of the time that has passed",
-    edits: [{ in: "Expiry.#clockAt", find: "Math.floor", replace: "Math.ceil" }],
+    edits: [{ in: "Expiry.clockAt", find: "Math.floor", replace: "Math.ceil" }],
     probe: { kind: "rule", file: "test/unit/lease/expiry.test.ts", name: "round the lease clock down" },
+  },
+  {
+    id: "l-stop-any-lease",
+    what: "a stop counts for a lease with a holder",
+    edits: [{ in: "downtimeOfLeases", find: " && isDedicatedToOnlyKey(store, lease)", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a clean stop counts" },
+  },
+  {
+    id: "l-stop-newer-lease",
+    what: "a stop counts for a key that is newer than the timestamp",
+    edits: [{ in: "downtimeOfLeases", find: "downtime.covers(lease) && ", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a crash counts too" },
+  },
+  {
+    id: "l-stop-election",
+    what: "the wall clocks measure an election too",
+    edits: [{ in: "LeaseExpirer.onRoleChange", find: "this.#hasSeenLeader ? undefined : ", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a step of the wall clocks" },
+  },
+  {
+    id: "l-stop-step",
+    what: "the leader does not notice a step of its wall clock",
+    edits: [{ in: "Timestamps.#checkStepsLater", find: "Math.abs(step) > TIMESTAMP_INTERVAL_MS", replace: "false" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a step of the wall clocks" },
+  },
+  {
+    id: "l-stop-renewal",
+    what: "a renewal needs no timestamp",
+    edits: [{ in: "LeaseExpirer.renew", find: "timestamps.covers(arrivedAt)", replace: "true" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "takes nothing from a renewal" },
+  },
+  {
+    id: "l-stop-renewal-backup",
+    what: "the backups lack a renewal",
+    edits: [{ in: "StateMachine.#noteChange", find: " || isRenewal(command)", replace: "" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a recovery counts the age" },
+  },
+  {
+    id: "l-stop-forgotten",
+    what: "the next leader forgets the stop",
+    edits: [{ in: "Expiry.deadlineOf", find: "leftMs > 0", replace: "false" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a clean stop counts" },
+  },
+  {
+    id: "l-stop-older-leader",
+    what: "a timestamp outlasts a leader of an earlier release",
+    edits: [{ in: "TimestampStore.beginTerm", find: "isCovered && ", replace: "" }],
+    probe: {
+      kind: "rule",
+      file: "test/unit/state-machine/timestamp.test.ts",
+      name: "before a leader of an earlier release",
+    },
+  },
+  {
+    id: "l-stop-older-member",
+    what: "a timestamp outlasts a later one that was skipped",
+    edits: [{ in: "carriedOver", find: " && last.leaseClock === state.leaseClock", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/state-machine/timestamp.test.ts", name: "has skipped a later one" },
   },
   {
     id: "l-clock-no-minimum",

@@ -268,7 +268,7 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   {
     id: "l-serial-not-restored",
     what: "a restore forgets the last serial number",
-    edits: [{ in: "recordsOf", find: "leaseClock: 0", replace: "leaseClock: 0, lastSerial: 0" }],
+    edits: [{ in: "recordsOf", find: "hashB: hash.b", replace: "hashB: hash.b, lastSerial: 0" }],
     probe: { kind: "rule", file: "test/unit/raft-host/restore.test.ts", name: "a restored state has bumped" },
   },
   {
@@ -297,8 +297,8 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "l-clock-half-restored",
-    what: "a restore resets the lease clock, but not the checkpoints",
-    edits: [{ in: "restoredPayload", find: "expiresAt: NO_CHECKPOINT,", replace: "" }],
+    what: "a restore keeps the checkpoint of a lease that has a holder",
+    edits: [{ in: "RestoredLeases.records", find: "keepsCheckpoint ?", replace: "true ?" }],
     probe: { kind: "rule", file: "test/unit/raft-host/restore.test.ts", name: "full lease TTLs and the new members" },
   },
   {

@@ -106,7 +106,7 @@ test("a restored state has bumped and compacted revisions, full lease TTLs and t
   expect(kvs.map(({ modRevision }) => modRevision).every((at) => at <= 15)).toBe(true);
   expect(machine.lessor.lookup(leaseId(77))?.toRecord()).toMatchObject({ grantedTtl: 600, expiresAt: NO_CHECKPOINT });
   expect(machine.lessor.lookup(leaseId(77))?.serial).toBe(1);
-  expect(machine.lessor.counters).toEqual({ leaseClock: 0, lastSerial: 2 });
+  expect(machine.lessor.counters).toEqual({ leaseClock: 1_000, lastSerial: 2 });
   expect(machine.leaseKeys(leaseId(77)).map(decodeUtf8)).toEqual(["leased"]);
   expect(
     machine

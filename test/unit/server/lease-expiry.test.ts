@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { type LeaseId, leaseId, memberId, term } from "../../../src/base/ids.ts";
+import { type LeaseId, leaseId, memberId, NO_LEASE, term } from "../../../src/base/ids.ts";
 import { SLOTS_PER_SLICE } from "../../../src/lease/handover.ts";
 import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
@@ -271,7 +271,7 @@ test("retries a rejected entry with checkpoints in the next round", async () => 
   await rig.run(301_000);
   rig.proposed.shift()!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
   await rig.run(1_000);
-  expect(rig.proposed).toMatchObject([{ command: { checkpoints: [{ id: leaseId(100n) }] } }]);
+  expect(rig.proposed).toMatchObject([{ command: { checkpoints: [{ id: leaseId(100n) }, { id: NO_LEASE }] } }]);
 });
 
 describe("a handover", () => {
@@ -283,6 +283,15 @@ describe("a handover", () => {
     return { rig, id: rig.member.machine.lessor.at(1)!.id };
   }
 
+  /** Lets time pass, and applies the timestamps that follow the puts. */
+  async function pass(rig: Rig, ms: number): Promise<void> {
+    await rig.run(ms);
+    for (const proposed of rig.proposed.splice(0)) {
+      expect(proposed.command).toMatchObject({ checkpoints: [{ id: NO_LEASE }] });
+      rig.apply(proposed);
+    }
+  }
+
   /** Applies all entries of the preparation. Returns the number of checkpoints in each. */
   async function prepare(rig: Rig, isOver: () => boolean = () => false): Promise<number[]> {
     const sizes: number[] = [];
@@ -290,7 +299,9 @@ describe("a handover", () => {
     void rig.expirer.beforeLeadershipHandover(isOver).then(() => (isDone = true));
     while (!isDone) {
       for (const proposed of rig.proposed.splice(0)) {
-        if (proposed.command.kind === "leaseCheckpoint") sizes.push(proposed.command.checkpoints.length);
+        const { command } = proposed;
+        if (command.kind === "leaseCheckpoint")
+          sizes.push(command.checkpoints.filter(({ id }) => id !== NO_LEASE).length);
         rig.apply(proposed);
       }
       await rig.run(1);
@@ -311,11 +322,11 @@ describe("a handover", () => {
     await rig.run(500);
     rig.member.apply(put("later", "", { ttl: 60 }));
     const { id } = rig.member.machine.lessor.at(2)!;
-    await rig.run(20_200);
+    await pass(rig, 20_200);
     expect(await prepare(rig)).toEqual([1, 1]);
     // It has 39.8 s left. Its deadline is rounded up, and the lease clock down.
     expect(inherited(rig, id)).toBe(41);
-    await rig.run(30_100);
+    await pass(rig, 30_100);
     expect(await prepare(rig)).toEqual([0, 0]);
     expect(inherited(rig, id)).toBe(11);
   });
@@ -332,13 +343,13 @@ describe("a handover", () => {
     rig.member.apply(put("second", "", { lease: id }));
     rig.grant(1, 60);
     rig.member.apply(put("locks/64", "", { lease: leaseId(100n) }));
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     expect(await prepare(rig)).toEqual([]);
   });
 
   test("does not shorten a lease that has got a second key since its checkpoint", async () => {
     const { rig, id } = withKeys(1);
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     await prepare(rig);
     rig.member.apply(put("second", "", { lease: id }));
     expect(inherited(rig, id)).toBe(60);
@@ -346,7 +357,7 @@ describe("a handover", () => {
 
   test("makes a keep-alive remove a checkpoint that is still in flight", async () => {
     const { rig, id } = withKeys(1);
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     void rig.expirer.beforeLeadershipHandover(() => false);
     const alive = rig.service.serve({ kind: "leaseKeepAlive", id }, 100_000);
     await rig.run(0);
@@ -357,7 +368,7 @@ describe("a handover", () => {
 
   test("lets a keep-alive pass a rejected entry, but not one with an unknown outcome", async () => {
     const { rig } = withKeys(2);
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     const prepared = rig.expirer.beforeLeadershipHandover(() => false);
     rig.proposed[0]!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
     rig.proposed[1]!.settled.reject(new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
@@ -370,7 +381,7 @@ describe("a handover", () => {
   test("skips a lease that ends while its batch fills", async () => {
     const { rig } = withKeys(3);
     rig.grant(SLOTS_PER_SLICE, 60);
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     const prepared = prepare(rig);
     rig.member.apply(put("key/1", "without a ttl"));
     expect(await prepared).toEqual([1, 1]);
@@ -378,7 +389,7 @@ describe("a handover", () => {
 
   test("bounds the entries in flight, also for a second caller, and stops when the time is over", async () => {
     const { rig } = withKeys(5_000);
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     let isOver = false;
     void rig.expirer.beforeLeadershipHandover(() => isOver);
     await rig.run(100);
@@ -392,7 +403,7 @@ describe("a handover", () => {
     const { rig } = withKeys(1);
     rig.grant(SLOTS_PER_SLICE, 60);
     rig.member.apply(put("last", "", { ttl: 60 }));
-    await rig.run(20_000);
+    await pass(rig, 20_000);
     let isOver = false;
     const prepared = prepare(rig, () => isOver);
     isOver = true;
