@@ -4,10 +4,11 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
-import { acquireLock, type Client, initializeOnce, op, putEphemeral, withLock } from "../../../src/index.ts";
+import { acquireLock, type Client, initializeOnce, type Node, op, putEphemeral, withLock } from "../../../src/index.ts";
 import { quorate, start, temporaryDir } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { openClient, openNode } from "../../support/node.ts";
+import { freeBlock } from "../../support/ports.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
 
 const DAY = 86_400;
@@ -113,3 +114,49 @@ test("the guide's steps lead to etcd and back, and end in no difference", async 
     lastToken + 1e8,
   );
 }, 900_000);
+
+test.for(["keep their nodes open", "have stopped too early"])(
+  "the steps lose no key with embedded replicas that %s",
+  { timeout: 300_000 },
+  async (what, { skip }) => {
+    const binary = realEtcd();
+    if (binary === undefined) return skip("needs etcd from 3.5 on, in PATH or as ETCD_BIN");
+    const etcd = await EtcdCluster.start(binary);
+    onTestFinished(() => etcd[Symbol.asyncDispose]());
+    const [dir, port] = [temporaryDir(), await freeBlock(6)];
+    const url = (offset: number): string => `ws://127.0.0.1:${port + offset}`;
+    const peers = [0, 1, 2].map((i) => ({ name: `r${i}`, peerUrl: url(3 + i) }));
+    const openReplicas = async (): Promise<readonly Node[]> => {
+      const shared = { peers, autopilot: true, backup: { url: `file:${join(dir, "backups")}` } };
+      const nodes = await Promise.all(
+        peers.map(({ name }, i) => openNode({ ...shared, name, dir: join(dir, name), listenClientUrl: url(i) })),
+      );
+      await Promise.all(nodes.map((node) => node.ready()));
+      return nodes;
+    };
+    const clusters = { OLD: [0, 1, 2].map(url).join(), NEW: etcd.endpoints[0]! };
+    const replicas = await openReplicas();
+    const mirror = start(argsOf(blocksWith("quorate mirror")[0], clusters));
+    await mirror.until(({ stdout }) => stdout.includes("\n"));
+
+    // The mirror lags: it has read none of these writes when the work stops.
+    mirror.kill("SIGSTOP");
+    onTestFinished(() => mirror.kill("SIGCONT"));
+    const client = replicas[0]!.client();
+    await Promise.all(Array.from({ length: 200 }, (_, i) => client.put(`receipts/${i}`, "paid", { ttl: DAY })));
+    const hasStopped = what === "have stopped too early";
+    if (hasStopped) await Promise.all(replicas.map((node) => node.close()));
+    mirror.kill("SIGCONT");
+    if (hasStopped) {
+      await mirror.until(({ stderr }) => stderr.includes("The copy is incomplete"));
+      await openReplicas();
+    }
+
+    const compared = await quorate(argsOf(blocksWith("quorate diff --from $OLD")[1], clusters));
+    expect(compared).toMatchObject({ code: 0, stdout: expect.stringMatching(/\nno difference\n$/) });
+    mirror.kill("SIGINT");
+    expect(await mirror.ended).toMatchObject({ code: 0 });
+    const fresh = await openClient({ endpoints: clusters.NEW });
+    expect((await fresh.get("receipts/", { prefix: true, countOnly: true })).count).toBe(200);
+  },
+);
