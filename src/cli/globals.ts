@@ -1,4 +1,5 @@
 /** The global flags of all client commands, and how these commands open a client. */
+
 import { setMaxListeners } from "node:events";
 import { resolve } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
@@ -12,6 +13,7 @@ import { silent } from "../platform/log.ts";
 import { quoted } from "../platform/node/own-command.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
+import { booleanOf, checkEtcdctlEnv, constantCase, envName, settingEnvName } from "./environment.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
 import { type Format, formatOf } from "./output/formats.ts";
 import type { OutputDetails } from "./output/responses.ts";
@@ -67,8 +69,8 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
 
 /** Parses a boolean flag. With `false`, a flag can override a `true` from the configuration file. */
 function parseBoolean(text: string): boolean {
-  if (text === "true" || text === "1") return true;
-  if (text === "false" || text === "0") return false;
+  const value = booleanOf(text);
+  if (value !== undefined) return value;
   throw new InvalidArgumentError("Expected true or false.");
 }
 
@@ -79,14 +81,20 @@ export function commaList(text: string): readonly string[] {
   return items;
 }
 
-/** The environment variable to read: `QUORATE_<NAME>`, or `ETCDCTL_<NAME>` if only that one is set. */
-export function envName(name: string): string {
-  const [own, etcdctl] = [`QUORATE_${name}`, `ETCDCTL_${name}`];
-  return process.env[own] === undefined && process.env[etcdctl] !== undefined ? etcdctl : own;
+/** The value of a global switch: its flag, or else its variable. */
+function switchOf(options: Readonly<Record<string, unknown>>, flag: string): boolean | undefined {
+  const given = options[new Option(`--${flag}`).attributeName()] as boolean | undefined;
+  const variable = envName(constantCase(flag));
+  const text = process.env[variable];
+  if (given !== undefined || text === undefined) return given;
+  return booleanOf(text) ?? fail("badArguments", `${variable} must be true or false`);
 }
 
-function isEnvTrue(name: string): boolean {
-  return /^(1|t|true)$/i.test(process.env[envName(name)] ?? "");
+/** The parser would take any value of a switch's variable for true, so `switchOf` reads the variable. */
+function addGlobalSwitch(program: Command, flag: string, description: string): void {
+  program.option(`--${flag}`, `${description} (env: QUORATE_${constantCase(flag)})`);
+  // `normalizeBooleanFlags` makes this of `--flag=false`, which must override the variable.
+  program.addOption(new Option(`--no-${flag}`).hideHelp());
 }
 
 /** A global flag of all client commands. etcdctl has the same ones. */
@@ -103,7 +111,6 @@ export function addGlobalOptions(program: Command): void {
         .default(DEFAULT_ENDPOINTS.split(","), DEFAULT_ENDPOINTS),
     )
     .addOption(globalOption("-w, --write-out <format>", "output format: simple, table or json").default("simple"))
-    .option("--hex", "print bytes as \\x61\\x62 and ids as hexadecimal text (env: QUORATE_HEX)")
     .addOption(
       globalOption("--dial-timeout <duration>", "timeout for connecting to a member")
         .argParser(parseDuration)
@@ -117,15 +124,14 @@ export function addGlobalOptions(program: Command): void {
     .addOption(globalOption("--cacert <file>", "CA bundle to verify the members' certificates; enables TLS"))
     .addOption(globalOption("--cert <file>", "TLS client certificate"))
     .addOption(globalOption("--key <file>", "private key of --cert"))
-    .option(
-      "--insecure-skip-tls-verify",
-      "do not verify the members' certificates; enables TLS (env: QUORATE_INSECURE_SKIP_TLS_VERIFY)",
-    )
     .addOption(
       globalOption("--user <name[:password]>", "user to authenticate as; prompts for the password if it is omitted"),
     )
     .addOption(globalOption("--password <password>", "password of --user"))
     .addOption(globalOption("--auth-jwt-token <token>", "JSON Web Token to authenticate with, instead of --user"));
+  addGlobalSwitch(program, "hex", "print bytes as \\x61\\x62 and ids as hexadecimal text");
+  addGlobalSwitch(program, "insecure-skip-tls-verify", "do not verify the members' certificates; enables TLS");
+  addGlobalSwitch(program, "insecure-transport", "--insecure-transport=false enables TLS, with the CAs of Node.js");
 }
 
 export function userOf(given: Readonly<Record<string, string | undefined>>): Globals["user"] {
@@ -146,21 +152,24 @@ function tlsOf(options: Readonly<Record<string, string | true | undefined>>): Cl
     trustedCaFile: file("cacert"),
     certFile: file("cert"),
     keyFile: file("key"),
-    insecureSkipVerify: options.insecureSkipTlsVerify === true || isEnvTrue("INSECURE_SKIP_TLS_VERIFY") || undefined,
+    insecureSkipVerify: switchOf(options, "insecure-skip-tls-verify") || undefined,
   };
   if (tls.certFile !== undefined && tls.keyFile === undefined) fail("badArguments", "--cert needs its key: set --key");
   if (tls.keyFile !== undefined && tls.certFile === undefined)
     fail("badArguments", "--key needs its certificate: set --cert");
-  return Object.values(tls).some((value) => value !== undefined) ? tls : undefined;
+  const isDemanded = switchOf(options, "insecure-transport") === false;
+  return isDemanded || Object.values(tls).some((value) => value !== undefined) ? tls : undefined;
 }
 
 export function globalsOf(command: Command): Globals {
-  checkEtcdctlEnv();
+  let program = command;
+  while (program.parent !== null) program = program.parent;
+  checkEtcdctlEnv(program);
   const all = command.optsWithGlobals();
   return {
     endpoints: all.endpoints as readonly string[],
     format: formatOf(command),
-    hex: all.hex === true || isEnvTrue("HEX"),
+    hex: switchOf(all, "hex") === true,
     dialTimeoutMs: Number(all.dialTimeout),
     commandTimeoutMs: Number(all.commandTimeout),
     tls: tlsOf(all),
@@ -188,7 +197,9 @@ export function connectionFlags({ tls, user, token }: Globals): readonly string[
   const flags = Object.entries(values).flatMap(([name, value]) =>
     value === undefined ? [] : [`--${name}`, quoted(value)],
   );
-  return tls?.insecureSkipVerify === true ? [...flags, "--insecure-skip-tls-verify"] : flags;
+  if (tls?.insecureSkipVerify === true) return [...flags, "--insecure-skip-tls-verify"];
+  const isImplied = tls === undefined || (tls.trustedCaFile ?? tls.certFile) !== undefined;
+  return isImplied ? flags : [...flags, "--insecure-transport=false"];
 }
 
 /**
@@ -348,29 +359,12 @@ export async function readStdin(what: string): Promise<Uint8Array> {
   return Buffer.concat(chunks);
 }
 
-/** Environment variables that quorate reads, and those that it can safely ignore. */
-const KNOWN_ENV =
-  /^ETCDCTL_(ENDPOINTS|CERT|KEY|CACERT|WRITE_OUT|HEX|DIAL_TIMEOUT|COMMAND_TIMEOUT|WATCH_KEY|WATCH_RANGE_END|USER|PASSWORD|AUTH_JWT_TOKEN|API|DEBUG|INSECURE_.*)$/;
-
-function checkEtcdctlEnv(): void {
-  for (const [name, value] of Object.entries(process.env)) {
-    if (!name.startsWith("ETCDCTL_") || value === "" || KNOWN_ENV.test(name)) continue;
-    // quorate has no DNS discovery. If it ignored this variable, a command could write to the wrong cluster.
-    if (/^ETCDCTL_DISCOVERY_SRV(_NAME)?$/.test(name)) {
-      fail("badArguments", `${name} is set, but the members must be given with --endpoints; unset it`);
-    }
-    process.stderr.write(`warning: ${name} is set, but quorate does not read it\n`);
-  }
-}
-
 /** `--base-port` is QUORATE_BASE_PORT. */
-function setting(flag: string, value: string, description: string): Option {
+function setting(command: Command, flag: string, value: string, description: string): Option {
   // etcd and `snapshot restore` call this flag `--data-dir`.
   const also = flag === "dir" ? "--data-dir, " : "";
-  return new Option(`${also}--${flag} ${value}`, description).env(`QUORATE_${constantCase(flag)}`);
+  return new Option(`${also}--${flag} ${value}`, description).env(settingEnvName(command, flag));
 }
-
-const constantCase = (flag: string): string => flag.toUpperCase().replaceAll("-", "_");
 
 /** A `Command` with shorthands for common declarations. */
 export class QuorateCommand extends Command {
@@ -384,17 +378,17 @@ export class QuorateCommand extends Command {
 
   /** Adds a flag that can also be set by an environment variable. */
   setting(flag: string, value: string, description: string, parse: (text: string) => unknown = String): this {
-    return this.addOption(setting(flag, value, description).argParser(parse));
+    return this.addOption(setting(this, flag, value, description).argParser(parse));
   }
 
   /** A setting that must be one of `words`. */
   choice(flag: string, value: string, description: string, words: readonly string[]): this {
-    return this.addOption(setting(flag, value, description).choices(words));
+    return this.addOption(setting(this, flag, value, description).choices(words));
   }
 
   /** A boolean setting. The flag alone means true. */
   switch(flag: string, description: string): this {
-    return this.addOption(setting(flag, "[bool]", description).preset("true").argParser(parseBoolean));
+    return this.addOption(setting(this, flag, "[bool]", description).preset("true").argParser(parseBoolean));
   }
 
   /** Shows these lines in the help. */
@@ -412,7 +406,8 @@ export class QuorateCommand extends Command {
 }
 
 /**
- * Rewrites `--prefix=true` to `--prefix`, and removes `--prefix=false`. Go's flag syntax, and so etcdctl, allows both.
+ * Rewrites `--prefix=true` to `--prefix`, and removes `--prefix=false`. Go's flag syntax, and so etcdctl, allows both. A
+ * switch with a variable has a negation, which replaces `=false`.
  */
 export function normalizeBooleanFlags(words: readonly string[], options: readonly Option[]): readonly string[] {
   const switches = options.flatMap(({ long, required, optional }) => (required || optional ? [] : [long]));
@@ -420,6 +415,6 @@ export function normalizeBooleanFlags(words: readonly string[], options: readonl
   return words.flatMap((word, i) => {
     const [, name, value] = /^(--[^=]+)=(true|false)$/.exec(word) ?? [];
     if (name === undefined || (dashes >= 0 && i > dashes) || !switches.includes(name)) return [word];
-    return value === "true" ? [name] : [];
+    return value === "true" ? [name] : switches.filter((each): each is string => each === `--no-${name.slice(2)}`);
   });
 }

@@ -1,6 +1,8 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
+
 import { type Argument, type Command, Help } from "commander";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
+import { variableOf } from "./environment.ts";
 import { fail } from "./exit.ts";
 import { addGlobalOptions, QuorateCommand } from "./globals.ts";
 import { formatOf } from "./output/formats.ts";
@@ -56,10 +58,15 @@ const PATH = /[<[](url|file|dir)[>\]]$/;
 
 /** Refuses the addresses and paths that a variable has left empty, or with a stray character. */
 async function requireValues(command: Command): Promise<void> {
-  const { options } = command;
   const values = [
     ...command.registeredArguments.map((each, i) => [`the argument ${argumentTerm(each)}`, command.processedArgs[i]]),
-    ...options.map((option) => [`the value of ${option.flags}`, command.getOptionValue(option.attributeName())]),
+    ...command.options.map((option) => {
+      const [name, variable] = [option.attributeName(), variableOf(command, option.attributeName())];
+      return [
+        `the value of ${variable === undefined ? "" : `${variable} for `}${option.flags}`,
+        command.getOptionValue(name),
+      ];
+    }),
   ];
   for (const [what, value] of values) {
     if (value === "" && NEVER_EMPTY.test(what))

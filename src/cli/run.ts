@@ -53,9 +53,9 @@ function reasonOfParser(error: CommanderError, program: Command | undefined): st
 
 async function run(args: readonly string[]): Promise<number> {
   let program: Command | undefined;
-  // An empty environment variable counts as unset, as in etcdctl.
+  // An empty environment variable counts as unset, as in etcd and etcdctl.
   for (const [name, value] of Object.entries(process.env)) {
-    if (value === "" && /^(QUORATE|ETCDCTL)_/.test(name)) delete process.env[name];
+    if (value === "" && /^(QUORATE|ETCD|ETCDCTL)_/.test(name)) delete process.env[name];
   }
   try {
     requireUtf8(args);

@@ -17,6 +17,7 @@ import {
   SECOND_CLUSTER,
   silent,
 } from "../platform/log.ts";
+import { refuseEtcdDir } from "../platform/node/etcd-files.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
 import type { Member } from "../protocol/key-value.ts";
@@ -145,6 +146,7 @@ export class Node implements AsyncDisposable {
       }
       checkAddresses(options);
       checkPath("dir", options.dir);
+      refuseEtcdDir(options.dir);
       checkPath("backup.url", options.backup?.url);
       const {
         log: logger = warningsOnly(options.name ?? "default"),

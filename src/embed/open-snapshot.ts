@@ -1,4 +1,5 @@
 /** Opens a snapshot file, or the state that a backup target has for some moment, for `snapshot status` and `snapshot restore`. */
+
 import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import { twoHistories } from "../backup/chain.ts";
 import { type Moment, whyNotFound } from "../backup/moment.ts";
@@ -7,6 +8,7 @@ import { badConfig, bareMessageOf, StoreError } from "../base/errors.ts";
 import { printable } from "../base/printable.ts";
 import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
 import { nodeChecksum } from "../platform/node/checksum.ts";
+import { refusingEtcdSnapshot } from "../platform/node/etcd-files.ts";
 import { readFileChunks, temporaryDirectory } from "../platform/node/files.ts";
 import { nodeWorld } from "../platform/node/world.ts";
 import { replay } from "../raft-host/data-dir/replay.ts";
@@ -44,7 +46,13 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
     throw badConfig("to go back to a moment, give the URL of a backup target");
   }
   if (!isBackupUrl(file)) {
-    return { read: () => readFileChunks(file), close: closeNothing, knownRevision: 0, time: undefined, corrupt: [] };
+    return {
+      read: () => refusingEtcdSnapshot(readFileChunks(file)),
+      close: closeNothing,
+      knownRevision: 0,
+      time: undefined,
+      corrupt: [],
+    };
   }
   const catalog = await catalogAt(file.replace(BACKUP_NAME, ""));
   const contents = await catalog.contents();

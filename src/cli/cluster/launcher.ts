@@ -668,10 +668,10 @@ export function engineOptions(members: number): string[] {
 
 /**
  * The launcher has merged quorate's environment variables into the members' configuration file, so members must not
- * read them again.
+ * read them again. etcd's variables describe a single member, so they apply to none.
  */
 export function memberEnvironment(own: NodeJS.ProcessEnv = process.env): NodeJS.ProcessEnv {
   const env: NodeJS.ProcessEnv = { ...ALLOCATOR_ENV, ...own };
-  for (const name of Object.keys(env)) if (name.startsWith("QUORATE_")) delete env[name];
+  for (const name of Object.keys(env)) if (/^(QUORATE|ETCD)_/.test(name)) delete env[name];
   return env;
 }

@@ -1,5 +1,6 @@
 /** `quorate cluster`: runs a local cluster, with one process per member. */
 
+import type { Command } from "commander";
 import { addSettings, settingsOf } from "../cluster/settings.ts";
 import { type QuorateCommand, wholeNumber } from "../globals.ts";
 
@@ -22,7 +23,8 @@ export function registerCluster(program: QuorateCommand): void {
       "$ quorate cluster --nodes 3 --dir ./quorate-data --base-port 7400",
       "$ quorate cluster --config cluster.config.json --restart",
     )
-    .action(async (options: Record<string, unknown>) => {
+    .action(async (options: Record<string, unknown>, self: Command) => {
+      (await import("../cluster/member-dir.ts")).checkClusterDir(self);
       const { runCluster } = await import("../cluster/launcher.ts");
       await runCluster({
         ...settingsOf(options),

@@ -1,8 +1,11 @@
 /** `quorate server`: one member in the foreground. */
+
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { AutopilotOptions } from "../../autopilot/options.ts";
+import { endpointUrl } from "../../client/addresses.ts";
 import type { NodeOptions } from "../../embed/options.ts";
 import { addSettings, parseMemberList, settingsOf } from "../cluster/settings.ts";
+import { checkEtcdEnv, variableOf } from "../environment.ts";
 import { fail } from "../exit.ts";
 import { commaList, connectionOf, globalsOf, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
 
@@ -40,10 +43,12 @@ const AUTOPILOT_FLAGS = {
 const parseDiscovery = (text: string): AutopilotOptions["discovery"] =>
   /^(dns|srv):/.test(text) ? text : commaList(text);
 
-function autopilotOf(options: Record<string, unknown>): AutopilotOptions | undefined {
+function autopilotOf(command: Command): AutopilotOptions | undefined {
+  const options: Record<string, unknown> = command.opts();
   if (options.autopilot !== true) {
-    const [, flag] = Object.entries(AUTOPILOT_FLAGS).find(([name]) => options[name] !== undefined) ?? [];
-    return flag === undefined ? undefined : fail("badArguments", `--${flag} needs --autopilot`);
+    const [name, flag] = Object.entries(AUTOPILOT_FLAGS).find(([name]) => options[name] !== undefined) ?? [];
+    if (name === undefined) return undefined;
+    return fail("badArguments", `${variableOf(command, name) ?? `--${flag}`} needs --autopilot`);
   }
   const { voters, standbys, zone, discovery, swapAfter } = options as AutopilotOptions & {
     readonly swapAfter?: number;
@@ -95,7 +100,7 @@ export function registerServer(program: QuorateCommand): void {
       "--skip-wait-for-peers",
       "wait only 5 s for the other members; only if this member has not run since it was added or replaced",
     )
-    .option("--json", 'print a JSON object to stdout when the member is "waiting" for a quorum, and when it is "ready"')
+    .switch("json", 'print a JSON object to stdout when the member is "waiting" for a quorum, and when it is "ready"')
     .addOption(new Option("--launched").hideHelp());
   addSettings(command)
     .examples(
@@ -108,13 +113,17 @@ export function registerServer(program: QuorateCommand): void {
       const { advertisedMembers, readClusterConfig, readSecret, resolveCluster, startCommand } = await import(
         "../cluster/config.ts"
       );
+      const { dataDirOf, hasData, nameOf } = await import("../cluster/member-dir.ts");
+      checkEtcdEnv();
       const settings = settingsOf(options);
       const file = settings.config === undefined ? undefined : readClusterConfig(settings.config);
       const cluster = file === undefined ? undefined : resolveCluster(settings, file);
       const named = options.name as string | undefined;
       const join = options.join as readonly string[] | undefined;
-      const initial = options.initialCluster as Peers | undefined;
-      const autopilot = autopilotOf(options);
+      // `member add` prints both etcd's variables and a command with `--join`.
+      const isOverridden = join !== undefined && variableOf(self, "initialCluster") === "ETCD_INITIAL_CLUSTER";
+      const initial = isOverridden ? undefined : (options.initialCluster as Peers | undefined);
+      const autopilot = autopilotOf(self);
       const { backupUrl, backupInterval } = options as {
         readonly backupUrl?: string;
         readonly backupInterval?: number;
@@ -124,7 +133,7 @@ export function registerServer(program: QuorateCommand): void {
       if (named === undefined && autopilot === undefined && (cluster ?? join ?? initial) !== undefined) {
         fail("badArguments", "--name is required");
       }
-      const name = named ?? (autopilot === undefined ? "default" : (await import("node:os")).hostname());
+      const name = nameOf(options);
       if (join !== undefined && initial !== undefined)
         fail("badArguments", "--join and --initial-cluster are mutually exclusive");
       const own = cluster?.members.find((member) => member.name === name);
@@ -132,12 +141,10 @@ export function registerServer(program: QuorateCommand): void {
         const names = cluster.members.map((member) => member.name).join(", ");
         fail("badArguments", `${settings.config} has no member "${name}" (it has ${names})`);
       }
-      const { resolve } = await import("node:path");
-      const {
-        dir,
-        listenClientUrls: listenClientUrl,
-        listenPeerUrls: listenPeerUrl,
-      } = options as Record<string, string | undefined>;
+      const { listenClientUrls: listenClientUrl, listenPeerUrls: listenPeerUrl } = options as Record<
+        string,
+        string | undefined
+      >;
       const advertised = options as {
         readonly advertiseClientUrls?: string;
         readonly initialAdvertisePeerUrls?: string;
@@ -175,14 +182,23 @@ export function registerServer(program: QuorateCommand): void {
       if (join !== undefined && peerUrl === undefined)
         fail("badArguments", "a joining member needs --listen-peer-urls");
 
-      const ownDir = dir === undefined ? (own?.dir ?? resolve("quorate-data", name)) : resolve(dir);
+      const ownDir = await dataDirOf(self);
+      // Before the certificates of `--auto-tls` are written there.
+      (await import("../../platform/node/etcd-files.ts")).refuseEtcdDir(ownDir);
+      const knowsOthers = join !== undefined || autopilot?.discovery !== undefined || (peers?.length ?? 0) > 1;
+      if (process.env.ETCD_INITIAL_CLUSTER_STATE === "existing" && !knowsOthers && !(await hasData(ownDir))) {
+        const cause = `ETCD_INITIAL_CLUSTER_STATE is "existing", but ${ownDir} has no data, and no other member is given`;
+        fail("badArguments", `${cause}. Set --initial-cluster or --join`);
+      }
       let tls = given;
       if (autoTls.clients || autoTls.members) {
         const { autoTlsCertificates } = await import("../cluster/certificates.ts");
         const urls = [clientUrl, peerUrl, advertiseClientUrl, advertisePeerUrl].filter((url) => url !== undefined);
         tls = { ...given, ...(await autoTlsCertificates(ownDir, urls, autoTls)) };
       }
-      const { username, password } = join === undefined ? {} : await connectionOf(globalsOf(self));
+      const { username, password, tls: clientTls } = join === undefined ? {} : await connectionOf(globalsOf(self));
+      // If the client flags demand TLS, the password must not travel in the clear.
+      const endpoints = clientTls === undefined ? join : join?.map((endpoint) => endpointUrl(endpoint, true));
       const { runMember } = await import("../cluster/member.ts");
       await runMember({
         name,
@@ -200,9 +216,9 @@ export function registerServer(program: QuorateCommand): void {
           tls,
           autopilot,
           backup: backupUrl === undefined ? undefined : { url: backupUrl, intervalMs: backupInterval },
-          ...(join === undefined
+          ...(endpoints === undefined
             ? { peers, clusterToken: cluster?.clusterToken ?? settings.clusterToken }
-            : { join: { endpoints: join, username, password } }),
+            : { join: { endpoints, username, password } }),
           jwtKeyFile,
           jwtAudience,
           jwtIssuer,

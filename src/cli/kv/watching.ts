@@ -1,11 +1,13 @@
 /** The implementation of `watch`: which keys to watch, what to print, and which command to run. */
+
 import { createInterface } from "node:readline";
 import { CommanderError } from "commander";
 import { StoreError } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import type { Watch, WatchResponse } from "../../client/watch.ts";
+import { envName } from "../environment.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, textOf } from "../exit.ts";
-import { afterDashes, type CallLimits, envName, type Globals, requireReachable, withClient } from "../globals.ts";
+import { afterDashes, type CallLimits, type Globals, requireReachable, withClient } from "../globals.ts";
 import { quote, quoteText } from "../output/go-quote.ts";
 import { addWatchFlags, parseInputLine, type WatchFlags } from "./flags.ts";
 import { rangeSelection } from "./operations.ts";
@@ -138,10 +140,10 @@ async function printEvents(globals: Globals, watch: Watch, run: readonly string[
 }
 
 /** Runs the command once for each event, sequentially. */
-async function runFor({ header, events }: WatchResponse, words: readonly string[], signal: AbortSignal): Promise<void> {
+async function runFor({ events }: WatchResponse, words: readonly string[], signal: AbortSignal): Promise<void> {
   for (const { type, kv } of events) {
     const result = await runWith(words, kv.value, {
-      ETCD_WATCH_REVISION: String(header.revision),
+      ETCD_WATCH_REVISION: String(kv.modRevision),
       ETCD_WATCH_EVENT_TYPE: quoteText(type === "put" ? "PUT" : "DELETE"),
       ETCD_WATCH_KEY: quote(kv.key),
       ETCD_WATCH_VALUE: quote(kv.value),

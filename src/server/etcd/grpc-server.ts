@@ -28,7 +28,8 @@ import {
 import { admitRequest, callerOf } from "./identity.ts";
 
 const HEADERS: Headers = { "content-type": "application/grpc" };
-const OK: Headers = { "grpc-status": "0" };
+/** etcd sends the empty message too, and Erlang's eetcd takes a response only with exactly these trailers. */
+const OK: Headers = { "grpc-status": "0", "grpc-message": "" };
 /** An error quotes this much of a path. A few compressed bytes can name a long path, and headers have no flow control. */
 const QUOTED_PATH_MAX = 128;
 

@@ -1,10 +1,12 @@
 /** The server's side of TLS at one port: the handshakes, and the check of callers' certificates. */
+
 import type { Socket } from "node:net";
 import { createServer, type Server, type TLSSocket } from "node:tls";
 import { pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { type CertificateFiles, type LoadedCertificates, SERVER_AUTH_OID, TLS_POLICY } from "./certificate-files.ts";
 import { certificateOf } from "./certificate-name.ts";
+import { SAME_SUBJECT } from "./tls-failure.ts";
 
 const clock = new NodeClock();
 
@@ -160,7 +162,7 @@ const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
   UNABLE_TO_GET_ISSUER_CERT: NO_CERTIFICATE,
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNKNOWN_CA,
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNKNOWN_CA,
-  DEPTH_ZERO_SELF_SIGNED_CERT: UNKNOWN_CA,
+  DEPTH_ZERO_SELF_SIGNED_CERT: `${UNKNOWN_CA}, ${SAME_SUBJECT}`,
   SELF_SIGNED_CERT_IN_CHAIN: UNKNOWN_CA,
   // Another CA with the same name has signed it.
   CERT_SIGNATURE_FAILURE: UNKNOWN_CA,

@@ -5,6 +5,8 @@ import { StoreError } from "../../base/errors.ts";
 const TLS_CODES =
   /^(EPROTO|ERR_SSL_|ERR_TLS_|CERT_|CRL_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_TO_|INVALID_CA|INVALID_PURPOSE|PATH_LENGTH_|ERROR_IN_CERT_|UNSPECIFIED)/;
 const UNKNOWN_CA = "the server's certificate is not signed by a trusted CA (see --cacert, trustedCaFile)";
+/** OpenSSL takes a certificate whose subject equals its issuer for self-signed, and looks for no CA. Go does look. */
+export const SAME_SUBJECT = "or it has the same subject as its CA: then issue it again with another subject";
 /** What OpenSSL's obscure reasons mean. */
 const REASONS: readonly (readonly [RegExp, string])[] = [
   [/^(wrong version number|packet length too long)$/, "the server does not use TLS (use ws:// or http://)"],
@@ -17,6 +19,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
     "the server's certificate is not for servers (extended key usage), or its intermediate CA has expired",
   ],
   [/^(permitted|excluded) subtree violation$/, "the server's certificate violates a name constraint of its CA"],
+  [/^self[- ]signed certificate(?! in)/, `${UNKNOWN_CA}, ${SAME_SUBJECT}`],
   [/^(self[- ]signed certificate|unable to (get|verify))\b/, UNKNOWN_CA],
 ];
 

@@ -115,6 +115,8 @@ if (flags.has("version")) {
 } else {
   const { given, dropped } = translate(flags);
   if (dropped.length > 0) console.error(`without a counterpart in quorate: ${dropped.join(" ")}`);
+  // They are flags now, or were dropped.
+  for (const name of Object.keys(process.env)) if (name.startsWith("ETCD_")) delete process.env[name];
   announce();
   process.argv.splice(2, Infinity, ...given);
   await import(MAIN.href);

@@ -447,7 +447,10 @@ test("a second signal kills at once", async () => {
 });
 
 test("members inherit no QUORATE_ variables, and get MALLOC_ARENA_MAX unless the user has set it", () => {
-  expect(memberEnvironment({ HOME: "/", QUORATE_NAME: "a" })).toEqual({ HOME: "/", MALLOC_ARENA_MAX: "2" });
+  expect(memberEnvironment({ HOME: "/", QUORATE_NAME: "a", ETCD_JOIN: "b" })).toEqual({
+    HOME: "/",
+    MALLOC_ARENA_MAX: "2",
+  });
   expect(memberEnvironment({ MALLOC_ARENA_MAX: "8" })).toEqual({ MALLOC_ARENA_MAX: "8" });
 });
 

@@ -71,7 +71,7 @@ describe("against a member", () => {
     const script =
       "process.stdout.write(['REVISION','EVENT_TYPE','KEY','VALUE'].map((n)=>process.env['ETCD_WATCH_'+n]).join(' ')+'\\n')";
     const running = watch("a", "--rev", "2", "--", process.execPath, "-e", script);
-    const lines = ['3 "PUT" "a" "say \\"x\\""', '3 "DELETE" "a" ""'];
+    const lines = ['2 "PUT" "a" "say \\"x\\""', '3 "DELETE" "a" ""'];
     await running.until(({ stdout }) => stdout.includes(lines[1]!));
     expect(running.stdout).toBe(`PUT\na\nsay "x"\nDELETE\na\n\n${lines.join("\n")}\n`);
   });

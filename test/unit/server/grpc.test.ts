@@ -134,6 +134,12 @@ describe("the headers of a stream", () => {
     expect(await headers).toMatchObject({ "grpc-status": "0" });
   });
 
+  test("are followed by etcd's trailers, with their empty message", async () => {
+    const { stream } = openStream(session, "/etcdserverpb.Lease/LeaseLeases");
+    stream.resume().end(grpcMessage(new Uint8Array(0)));
+    expect((await once(stream, "trailers"))[2]).toEqual(["grpc-status", "0", "grpc-message", ""]);
+  });
+
   test("leave an error after the first message to the trailers", async () => {
     const { stream, headers } = openStream(session, KEEP_ALIVE);
     stream.resume().write(grpcMessage(new Uint8Array(0)));

@@ -419,6 +419,18 @@ describe("a CA file with only an intermediate CA", () => {
   });
 });
 
+test("a rejection of a certificate with the subject of its CA says so, on both sides", async () => {
+  const ca = await issue(certs, "CN=store", { isCa: true });
+  const [same, other] = [await issue(ca, "CN=store", { usages: BOTH }), await issue(ca, "CN=app", { usages: BOTH })];
+  for (const [server, caller] of [
+    [same, other],
+    [other, same],
+  ]) {
+    const error = await failure(secureNetwork(caller!).dial((await serve(server)).listener.url, LIMITS));
+    expect(error).toMatchObject({ code: "TLS_FAILED", message: expect.stringContaining("the same subject as its CA") });
+  }
+});
+
 test("a rejection for a name constraint says so, on both sides", async () => {
   const ca = await issue(certs, "CN=cluster CA", { isCa: true, permittedDomain: "example.org" });
   const inside = await issue(ca, "CN=n1", { usages: BOTH, domain: "n1.example.org" });
