@@ -2,6 +2,7 @@
 import { decodeUtf8 } from "../base/bytes.ts";
 import { malformedRequest, messageOf, StoreError } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
+import { isObject } from "../base/validate.ts";
 import type { StoredKeyValue } from "./kv.ts";
 
 /**
@@ -38,6 +39,12 @@ export type Validator<T> = StandardSchemaV1<unknown, T> | ((value: unknown) => T
 export type NoTypeGuard<T, Guarded> = (Validator<T> | ((value: unknown) => value is Guarded)) &
   ([Guarded] extends [never] ? unknown : "a type guard is no validator: return the value, or throw");
 
+/** What an error says about the key of a value. */
+interface ValidatedKey {
+  readonly key: Uint8Array;
+  readonly modRevision: number;
+}
+
 /** A valid value, or the error (`INVALID_VALUE`) with the issues that the schema found. */
 export type Validated<T> =
   | { readonly value: T }
@@ -51,25 +58,42 @@ export function reader<T>(
   validator: Validator<T>,
   parse: (kv: StoredKeyValue) => unknown,
 ): (kv: StoredKeyValue) => Promise<Validated<T>> {
+  const read = eagerReader(validator, parse);
+  return async (kv) => read(kv);
+}
+
+/** Like `reader`, but the function returns a promise only if the validator does. */
+export function eagerReader<T, K extends ValidatedKey>(
+  validator: Validator<T>,
+  parse: (kv: K) => unknown,
+): (kv: K) => Validated<T> | Promise<Validated<T>> {
   const validate = resultOf(validator);
-  return async (kv) => {
+  const validated = (kv: K, input: unknown, result: StandardResult<T>): Validated<T> => {
+    if (result.issues !== undefined) return invalid(kv, result.issues);
+    // This is no invalid value, because a watcher would then keep the older one.
+    if (typeof result.value === "boolean" && result.value !== input && !isSchema(validator)) throw typeGuardError(kv);
+    return { value: result.value };
+  };
+  return (kv) => {
+    const thrown = (cause: unknown): Validated<T> => invalid(kv, [{ message: messageOf(cause) }], cause);
     let input: unknown;
-    let value: T;
+    let result: StandardResult<T> | PromiseLike<StandardResult<T>>;
     try {
       input = parse(kv);
-      const result = await validate(input);
-      if (result.issues !== undefined) return invalid(kv, result.issues);
-      value = result.value;
+      result = validate(input);
     } catch (cause) {
-      return invalid(kv, [{ message: messageOf(cause) }], cause);
+      return thrown(cause);
     }
-    // This is no invalid value, because a watcher would then keep the older one.
-    if (typeof value === "boolean" && value !== input && !isSchema(validator)) throw typeGuardError(kv);
-    return { value };
+    if (!isThenable(result)) return validated(kv, input, result);
+    return Promise.resolve(result).then((settled) => validated(kv, input, settled), thrown);
   };
 }
 
-function typeGuardError({ key }: StoredKeyValue): StoreError {
+function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
+  return isObject(value) && typeof value.then === "function";
+}
+
+function typeGuardError({ key }: ValidatedKey): StoreError {
   return malformedRequest(
     `the validator of ${quoted(key)} has returned a boolean that is not the value, as type guards do. ` +
       "A validator returns the value, or throws. To convert a value to a boolean, use a schema",
@@ -82,15 +106,18 @@ function resultOf<T>(validator: Validator<T>): (value: unknown) => Promise<Stand
   if (typeof validator !== "function") {
     throw malformedRequest("a validator is a schema that follows Standard Schema, or a function");
   }
-  return async (value) => ({ value: await validator(value) });
+  return (input) => {
+    const output = validator(input);
+    return isThenable<T>(output) ? Promise.resolve(output).then((value) => ({ value })) : { value: output };
+  };
 }
 
 function isSchema<T>(validator: Validator<T>): validator is StandardSchemaV1<unknown, T> {
-  const isObject = (typeof validator === "object" && validator !== null) || typeof validator === "function";
-  return isObject && "~standard" in validator && typeof validator["~standard"]?.validate === "function";
+  const hasFields = (typeof validator === "object" && validator !== null) || typeof validator === "function";
+  return hasFields && "~standard" in validator && typeof validator["~standard"]?.validate === "function";
 }
 
-function invalid(kv: StoredKeyValue, issues: readonly StandardIssue[], cause?: unknown): Validated<never> {
+function invalid(kv: ValidatedKey, issues: readonly StandardIssue[], cause?: unknown): Validated<never> {
   const key = decodeUtf8(kv.key);
   const error = new StoreError("INVALID_VALUE", {
     message: `quorate: the value of ${key} is invalid: ${issues.map(describe).join("; ")}`,
