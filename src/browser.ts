@@ -82,6 +82,8 @@ export type { NoTypeGuard, StandardIssue, StandardResult, StandardSchemaV1, Vali
 export type { GetAndWatchOptions, Watch, WatchEvent, WatchOptions, WatchResponse } from "./client/watch.ts";
 export type { WaitOptions } from "./concurrency/call-context.ts";
 export { type ConfigUpdate, ConfigWatcher, type ConfigWatcherOptions } from "./concurrency/config-watcher.ts";
+export { type IncrementOptions, increment } from "./concurrency/counters/increment.ts";
+export { type RateLimitOptions, type RateLimitResult, rateLimit } from "./concurrency/counters/rate-limit.ts";
 export { Election, type LeaderResponse, observeElection } from "./concurrency/election.ts";
 export { type EphemeralKey, putEphemeral } from "./concurrency/ephemeral-key.ts";
 export { type InitializeOptions, initializeOnce } from "./concurrency/initialize-once.ts";
@@ -99,6 +101,9 @@ export {
 export type { LockNames, OwnerCondition } from "./concurrency/lock-names.ts";
 export { type LockQueueEntry, type LockStatus, type LockStatusOptions, lockStatus } from "./concurrency/lock-status.ts";
 export { Mutex } from "./concurrency/mutex.ts";
+export type { FailedJob } from "./concurrency/queue/failed-jobs.ts";
+export type { Job, WorkOptions } from "./concurrency/queue/job.ts";
+export { type AddOptions, Queue, type QueueCounts } from "./concurrency/queue/queue.ts";
 export { Session, type SessionOptions } from "./concurrency/session.ts";
 export { withShards } from "./concurrency/shards.ts";
 export {

@@ -125,6 +125,17 @@ export {
   withSemaphore,
 } from "./concurrency/shared-lock.ts";
 
+// --- Counters and rate limits: docs/guide/recipes.md ---
+
+export { type IncrementOptions, increment } from "./concurrency/counters/increment.ts";
+export { type RateLimitOptions, type RateLimitResult, rateLimit } from "./concurrency/counters/rate-limit.ts";
+
+// --- Jobs: docs/guide/jobs.md ---
+
+export type { FailedJob } from "./concurrency/queue/failed-jobs.ts";
+export type { Job, WorkOptions } from "./concurrency/queue/job.ts";
+export { type AddOptions, Queue, type QueueCounts } from "./concurrency/queue/queue.ts";
+
 // --- The cluster: docs/operations/configuration.md ---
 
 export {

@@ -27,6 +27,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Register>>> = {
   lease: async () => (await import("./commands/lease.ts")).registerLease,
   lock: async () => (await import("./commands/lock.ts")).registerLock,
   elect: async () => (await import("./commands/elect.ts")).registerElect,
+  queue: async () => (await import("./commands/queue.ts")).registerQueue,
   member: async () => (await import("./commands/member.ts")).registerMember,
   "move-leader": async () => (await import("./commands/move-leader.ts")).registerMoveLeader,
   endpoint: async () => (await import("./commands/endpoint.ts")).registerEndpoint,

@@ -217,11 +217,13 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       dial: route.isInProcess ? undefined : () => this.#retries.connectOnce(),
       prefix: EMPTY,
       queueViewsBytes: options.limits?.queueViewsBytes,
+      queueBytes: options.limits?.clientQueueBytes,
       closed: this.#closing,
       sessions: new OpenSessions(options.clock, warn),
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
       waitingLocks: options.waitingLocks,
       shardMetrics: () => this.#metrics.shards(),
+      queueMetrics: (queue) => this.#metrics.jobs.of(queue),
       warn,
       warnOnce(message, kind) {
         if (warned.has(kind)) return;
@@ -569,7 +571,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
    * latency (`quorate_client_request_duration_seconds`) and failed calls by error code (`quorate_client_errors_total`),
    * for each kind of request. Lease renewals appear as `leaseKeepAlive`. Reads that the embedded member serves
    * synchronously are not counted. `withShards` adds its held shards (`quorate_client_shards_held`) and its failed runs
-   * (`quorate_client_shard_runs_failed_total`).
+   * (`quorate_client_shard_runs_failed_total`). The workers of a `Queue` add their jobs, failures and waiting times.
    *
    * @example
    * const body = `${await registry.metrics()}\n${client.metrics()}`; // after the metrics of prom-client

@@ -12,6 +12,7 @@ import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/res
 import { pagesOf } from "../transport/pagination.ts";
 import type { Priority } from "./admission.ts";
 import { resolveFences } from "./fence.ts";
+import type { QueueMetrics } from "./job-metrics.ts";
 import {
   CALL_OPTIONS,
   CHILDREN_OPTIONS,
@@ -62,6 +63,8 @@ import {
 export interface ClientHost {
   /** The memory for the views of lock queues, if it is less than the default. */
   readonly queueViewsBytes?: number | undefined;
+  /** The memory for calls that wait. Undefined if the memory limit is unknown. */
+  readonly queueBytes?: number | undefined;
   readonly timeoutMs: number;
   /** The value stored in this client's lock keys. It shows operators which process holds a lock. */
   readonly holder: string;
@@ -83,6 +86,7 @@ export interface ClientHost {
   /** Undefined if lock calls have no budget, as in a browser. */
   readonly waitingLocks?: WaitingLocks | undefined;
   readonly shardMetrics: () => ShardMetrics;
+  readonly queueMetrics: (queue: string) => QueueMetrics;
   /**
    * Reports a problem that no call can report: to the client's log, or else as a warning of the process. A problem that
    * can occur often needs a constant `kind`. Only one warning of a kind is reported in ten seconds. If the message

@@ -4,6 +4,7 @@ import { hasSeries, metric, type Sample } from "../base/exposition.ts";
 import { exponentialBuckets, Histogram } from "../base/histogram.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Result } from "../protocol/responses.ts";
+import { JobMetrics } from "./job-metrics.ts";
 
 /** Of all calls of `withShards` on one client. */
 export interface ShardMetrics {
@@ -23,6 +24,7 @@ export class ClientCallMetrics {
   readonly #errors = new Map<string, Map<ErrorCode, number>>();
 
   #shards: ShardMetrics | undefined;
+  readonly jobs: JobMetrics = new JobMetrics();
 
   /** True after the first response. */
   hasResponses = false;
@@ -50,7 +52,7 @@ export class ClientCallMetrics {
       [...codes].map(([code, count]): Sample => [`request="${kind}",code="${code}"`, count]),
     );
     const failed = metric("counter", "quorate_client_errors_total", "failed requests, by error code", errors);
-    return [this.#seconds.text(), failed, this.#shardsText()].filter(hasSeries).join("");
+    return [this.#seconds.text(), failed, this.#shardsText(), this.jobs.text()].filter(hasSeries).join("");
   }
 
   #shardsText(): string {

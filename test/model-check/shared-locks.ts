@@ -7,6 +7,7 @@ import { type Abortable, onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8, EMPTY, encodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids.ts";
+import { JobMetrics } from "../../src/client/job-metrics.ts";
 import { Leases } from "../../src/client/lease.ts";
 import { Namespace } from "../../src/client/namespace.ts";
 import { OpenSessions } from "../../src/client/open-sessions.ts";
@@ -216,6 +217,7 @@ class LiveClient implements Live<ToClient, ClientState> {
           warn: () => {},
           warnOnce: () => {},
           shardMetrics: () => ({ held: 0, failedRuns: 0 }),
+          queueMetrics: (queue) => new JobMetrics().of(queue),
         },
         request: this.#request,
         watch: (key, options, prefix) =>

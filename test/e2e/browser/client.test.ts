@@ -16,9 +16,9 @@ import { binaryOf } from "../../support/registry.ts";
 
 const FILE = join(built(), "client.mjs");
 /** Catches a library or a part of the server that is imported by mistake. It leaves room for ordinary changes. */
-const GZIP_MAX = 70_000;
+const GZIP_MAX = 80_000;
 
-test("the bundle is at most 70 kB gzipped", () => {
+test("the bundle is at most 80 kB gzipped", () => {
   expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
 });
 

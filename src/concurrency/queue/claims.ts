@@ -1,0 +1,72 @@
+/** The transactions that give jobs to a worker. */
+import type { StoredKeyValue } from "../../client/kv.ts";
+import { compare, op } from "../../client/txn.ts";
+import type { Compare } from "../../protocol/requests.ts";
+import type { ClientCallContext } from "../call-context.ts";
+import { type IndexedJob, runningValue } from "./format.ts";
+import { resend, type WorkerHost } from "./host.ts";
+
+/** So many jobs fit into one transaction, with the default limits of etcd. */
+export const CLAIM_JOBS_MAX = 32;
+
+export interface JobWithData {
+  /** Its index key fences each write of the run. */
+  readonly job: IndexedJob;
+  /** Undefined if somebody has deleted the key. */
+  readonly data: StoredKeyValue | undefined;
+}
+
+export function isUnchanged({ key, modRevision }: Pick<IndexedJob, "key" | "modRevision">): Compare {
+  return compare.modRevision(key, "=", modRevision);
+}
+
+/**
+ * Moves the jobs to `running/`, and returns those that no other worker has taken. Returns undefined if the worker's key is
+ * gone. The running keys have no lease, because the jobs must outlive their worker.
+ */
+export async function claim(
+  host: WorkerHost,
+  worker: string,
+  jobs: readonly IndexedJob[],
+): Promise<readonly JobWithData[] | undefined> {
+  const { client, format } = host;
+  const keys = jobs.map(({ id }) => format.runningKey(worker, id));
+  const parts = jobs.map((job, i) => {
+    const [key, getData] = [keys[i]!, op.get(format.dataKey(job.id))];
+    // If a response was lost, the resent transaction finds its own claim.
+    return op.txn(
+      [isUnchanged(job)],
+      [op.delete(job.key), op.put(key, runningValue(job)), getData],
+      [op.get(key), getData],
+    );
+  });
+  const isRegistered = compare.version(format.workerKey(worker), ">", 0);
+  const txn = client
+    .txn()
+    .if(isRegistered)
+    .then(...parts);
+  const { response } = await resend(host, () => txn.commit());
+  if (!response.succeeded) return undefined;
+  return response.results.flatMap((part, i): readonly JobWithData[] => {
+    if (part.succeeded) {
+      const job = { ...jobs[i]!, key: keys[i]!, modRevision: response.revision };
+      return [{ job, data: part.results[2].kvs[0] }];
+    }
+    const [[running], [data]] = [part.results[0].kvs, part.results[1].kvs];
+    const job = running && format.runningJobOf(running);
+    return job === undefined ? [] : [{ job, data }];
+  });
+}
+
+/** For a full store, which rejects claims: only reads the data of the jobs that are still waiting. */
+export async function readUnclaimed(
+  { client, format }: WorkerHost,
+  jobs: readonly IndexedJob[],
+  context: ClientCallContext,
+): Promise<readonly JobWithData[]> {
+  const txn = client.txn().then(...jobs.flatMap(({ key, id }) => [op.get(key), op.get(format.dataKey(id))]));
+  const { results } = await context.retry((call) => txn.commit(call));
+  return jobs.flatMap((job, i) =>
+    results[2 * i]!.kvs[0]?.modRevision === job.modRevision ? [{ job, data: results[2 * i + 1]!.kvs[0] }] : [],
+  );
+}

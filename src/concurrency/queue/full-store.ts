@@ -1,0 +1,38 @@
+/**
+ * A full store rejects claims and leases, so a backlog that has filled it could never drain. Workers then run jobs without
+ * a claim, and finish them with deletes alone. Nothing records such a run, so these rules limit the repeats.
+ */
+import type { WaitingJob } from "./backlog.ts";
+import type { RunOutcome } from "./job-run.ts";
+import { isSuspect, rankOf } from "./ranks.ts";
+
+/** The ids take memory. If so many jobs fail, the next ones would probably fail too. */
+const UNFINISHED_MAX = 1_024;
+
+export class UnclaimedRuns {
+  /** Each job gets one try, because its attempts cannot be counted. */
+  readonly #unfinished = new Set<string>();
+  /** True if the jobs need space to commit. Each run would then only repeat an effect in another system. */
+  #needSpace = false;
+
+  /** `index` is the worker's place among the `count` registered workers, or -1. */
+  areAllowed(index: number, count: number): boolean {
+    return !this.#needSpace && this.#unfinished.size < UNFINISHED_MAX && (index >= 0 || count === 0);
+  }
+
+  /** A loss cannot be counted either, so a job that kills its process would do so for ever. */
+  allows(job: WaitingJob, index: number, count: number): boolean {
+    return !this.#unfinished.has(job.id) && !isSuspect(job) && (count === 0 || rankOf(job, index, count) === 0);
+  }
+
+  noteRun(id: string, outcome: RunOutcome, wasClaimed: boolean): void {
+    if (outcome === "no space") this.#needSpace = true;
+    if (outcome !== "finished" && !wasClaimed) this.#unfinished.add(id);
+  }
+
+  /** Call this when a claim has succeeded. */
+  reset(): void {
+    this.#unfinished.clear();
+    this.#needSpace = false;
+  }
+}

@@ -1,0 +1,59 @@
+/** What the parts of a queue share. */
+import { type Abortable, onceAborted } from "../../base/abort.ts";
+import { StoreError } from "../../base/errors.ts";
+import { quoted } from "../../base/printable.ts";
+import type { QueueMetrics } from "../../client/job-metrics.ts";
+import type { ClientView } from "../../client/namespace.ts";
+import type { KeyValue } from "../../protocol/key-value.ts";
+import { ClientCallContext } from "../call-context.ts";
+import type { QueueFormat } from "./format.ts";
+
+export interface QueueHost {
+  readonly client: ClientView;
+  readonly format: QueueFormat;
+  /** Such as `the queue "queues/mail"`. */
+  readonly who: string;
+}
+
+export interface WorkerHost extends QueueHost {
+  readonly metrics: QueueMetrics;
+  /** Aborts when a stopping worker no longer waits for its jobs. The reason is a `StoreError`. */
+  readonly interrupted: Abortable;
+}
+
+interface Resent<T> {
+  readonly response: T;
+  /** The error of an earlier attempt that may have been applied. */
+  readonly uncertain: StoreError | undefined;
+}
+
+/**
+ * Repeats a fenced write until it gets a response. Once the worker is interrupted, each write gets only one attempt, so
+ * that an outage cannot keep it from stopping.
+ */
+export async function resend<T>(
+  { client, who, interrupted }: WorkerHost,
+  write: () => Promise<T>,
+  waitsForSpace: boolean = false,
+): Promise<Resent<T>> {
+  using context = new ClientCallContext(client, {});
+  let uncertain: StoreError | undefined;
+  const noteFailure = (error: unknown): never => {
+    if (StoreError.is(error) && error.outcome !== "rejected") uncertain = error;
+    throw error;
+  };
+  const send = (): Promise<T> => context.retryWithoutSignal(() => write().catch(noteFailure));
+  const sending = waitsForSpace ? context.retryWhileFull(`a worker of ${who}`, send) : send();
+  // Only now, because a context that has ended makes no attempt.
+  const unsubscribe = onceAborted(interrupted, () => context.end(interrupted.reason));
+  try {
+    return { response: await sending, uncertain };
+  } finally {
+    unsubscribe();
+  }
+}
+
+/** The key stays, because a worker of a later release may be able to read it. */
+export function warnOfUnreadable({ client, who }: QueueHost, { key }: KeyValue): void {
+  client.host.warn(`${who} ignores ${quoted(key)}, which is no job that this release can read`, "unreadable job", who);
+}

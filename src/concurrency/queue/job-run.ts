@@ -1,0 +1,171 @@
+/** One run of a job: calls the application's function, and then finishes, requeues or fails the job. */
+import { Cancellation, onceAborted } from "../../base/abort.ts";
+import { exponentialBackoff, withJitter } from "../../base/backoff.ts";
+import { errorChainOf, malformedRequest, messageOf, StoreError, stackOf } from "../../base/errors.ts";
+import type { StoredKeyValue } from "../../client/kv.ts";
+import type { Validated } from "../../client/value-schema.ts";
+import { isRetryable, warnOfFailure } from "../call-context.ts";
+import type { JobWithData } from "./claims.ts";
+import { finish } from "./finish.ts";
+import type { IndexedJob } from "./format.ts";
+import type { WorkerHost } from "./host.ts";
+import type { Job } from "./job.ts";
+import type { Registration } from "./registration.ts";
+import { fail, requeue, requeueLost } from "./requeue.ts";
+
+const BACKOFF_MS_MAX = 3_600_000;
+/** A session renews its lease when two thirds of the TTL are left. With less than this, the cluster is not responding. */
+const OVERDUE_TTL_SHARE = 0.6;
+
+export interface Handler<T> {
+  readonly fn: (job: Job<T>) => unknown;
+  readonly read: (data: StoredKeyValue) => Validated<T> | Promise<Validated<T>>;
+  readonly attempts: number;
+  readonly backoffMs: number;
+}
+
+/** "no space": the store has rejected the job's `commit`, because it is full. */
+export type RunOutcome = "finished" | "unfinished" | "no space";
+
+/** A box, because a function can throw `undefined`. */
+interface Thrown {
+  readonly error: unknown;
+}
+
+export class JobRun<T> {
+  readonly #host: WorkerHost;
+  readonly #handler: Handler<T>;
+  readonly #job: IndexedJob;
+  /** Undefined if the job runs unclaimed, in a full store. */
+  readonly #claimant: Registration | undefined;
+  readonly #stopped = new Cancellation();
+  /** True if the run was aborted because its session has ended. */
+  #isLost = false;
+  #hasReturned = false;
+  #isFinished = false;
+  /** Set while a `commit` is in flight. Never rejects. */
+  #committing: Promise<unknown> | undefined;
+  /** Why the last `commit` has not finished the job. */
+  #commitFailure: Thrown | undefined;
+
+  constructor(host: WorkerHost, handler: Handler<T>, job: IndexedJob, claimant: Registration | undefined) {
+    this.#host = host;
+    this.#handler = handler;
+    this.#job = job;
+    this.#claimant = claimant;
+  }
+
+  get #text(): string {
+    return `the job ${JSON.stringify(this.#job.id)} of ${this.#host.who}`;
+  }
+
+  /** Never rejects. If the job's last write fails, its claim stays, and `requeueOrphans` finds it. */
+  async run(data: JobWithData["data"]): Promise<RunOutcome> {
+    try {
+      await this.#settle(await this.#call(data));
+    } catch (error) {
+      warnOfFailure(this.#host.client, "job not settled", `${this.#text} may run again`, error, this.#host.who);
+    }
+    if (this.#isFinished) return "finished";
+    return StoreError.is(this.#commitFailure?.error, "NO_SPACE") ? "no space" : "unfinished";
+  }
+
+  async #call(stored: JobWithData["data"]): Promise<Thrown | undefined> {
+    const { client, interrupted, metrics } = this.#host;
+    const [{ id, attempts, time }, stopped, lost] = [this.#job, this.#stopped, this.#claimant?.session.ended];
+    const unsubscribeStop = onceAborted(interrupted, () => stopped.abort(() => interrupted.reason));
+    const unsubscribeLoss = onceAborted(lost, () => {
+      this.#isLost = !stopped.aborted;
+      stopped.abort(() => lost?.reason);
+    });
+    try {
+      // Invalid data costs an attempt like a throw, because a replica with a newer schema may understand it.
+      if (stored === undefined) throw new StoreError("INVALID_VALUE", { explanation: "the job's data was deleted" });
+      const validated = await this.#handler.read(stored);
+      if ("error" in validated) throw validated.error;
+      if (stopped.aborted) return undefined;
+      metrics.observeWait(Math.max(0, client.host.clock.wallNow() - time));
+      const { fn } = this.#handler;
+      await fn({
+        id,
+        data: validated.value,
+        attempt: attempts + 1,
+        // A signal costs more than the rest of a run, and many functions never read it.
+        get signal() {
+          return stopped.signal;
+        },
+        commit: (ops = [], conditions = []) => this.#commit(ops, conditions),
+      });
+      return undefined;
+    } catch (error) {
+      return { error };
+    } finally {
+      this.#hasReturned = true;
+      unsubscribeStop();
+      unsubscribeLoss();
+    }
+  }
+
+  async #commit(...[ops, conditions]: Required<Parameters<Job["commit"]>>): Promise<boolean> {
+    if (this.#isFinished || this.#committing !== undefined || this.#hasReturned)
+      throw malformedRequest(`${this.#text} is finished, is being committed, or its function has returned`);
+    const committing = this.#finish(ops, conditions);
+    const noteEnd = (failure: Thrown | undefined): void => {
+      this.#commitFailure = failure;
+      this.#committing = undefined;
+    };
+    this.#committing = committing.then(
+      (isFinished) => noteEnd(isFinished ? undefined : { error: "a condition of its commit did not hold" }),
+      (error: unknown) => noteEnd({ error }),
+    );
+    return await committing;
+  }
+
+  async #finish(...[ops, conditions]: Required<Parameters<Job["commit"]>>): Promise<boolean> {
+    if (!Array.isArray(ops) || !Array.isArray(conditions))
+      throw malformedRequest("commit takes a list of operations, and a list of conditions");
+    this.#isFinished = await finish(this.#host, this.#job, this.#claimant, ops, conditions);
+    if (this.#isFinished) this.#host.metrics.finished += 1;
+    return this.#isFinished;
+  }
+
+  async #settle(thrown: Thrown | undefined): Promise<void> {
+    const [host, job] = [this.#host, this.#job];
+    // The function may not have awaited its commit.
+    await this.#committing;
+    const failure = thrown ?? this.#commitFailure;
+    if (this.#isFinished) {
+      if (thrown !== undefined) this.#warn("is finished, but its function has then thrown", thrown);
+    } else if (this.#stopped.aborted) {
+      // The function may have returned early because of its signal, so a return proves nothing.
+      if (this.#claimant !== undefined) await (this.#isLost ? requeueLost(host, job) : requeue(host, job));
+    } else if (failure === undefined) await this.#finish([], []);
+    else await this.#retryOrFail(failure);
+  }
+
+  async #retryOrFail(failure: Thrown): Promise<void> {
+    const [host, job, { backoffMs, attempts: attemptsMax }] = [this.#host, this.#job, this.#handler];
+    this.#warn(`has failed in attempt ${job.attempts + 1} of ${attemptsMax}`, failure);
+    host.metrics.attemptsFailed += 1;
+    if (this.#claimant === undefined) return;
+    const isFree = errorChainOf(failure.error).some((error) => this.#showsOutage(error));
+    const next = isFree ? job : { ...job, attempts: job.attempts + 1, losses: 0 };
+    if (!isFree && next.attempts >= attemptsMax) return await fail(host, next, String(messageOf(failure.error)));
+    // Without the bound, 0 ms would become NaN.
+    const doubledMs = exponentialBackoff(backoffMs, Math.min(job.attempts, 64), Math.max(backoffMs, BACKOFF_MS_MAX));
+    await requeue(host, next, Math.max(1, withJitter(doubledMs, host.client.host.random.next())));
+  }
+
+  /** The function's own calls time out in an outage before the session ends. That must use up no attempt. */
+  #showsOutage(error: unknown): boolean {
+    const [{ client }, { session }] = [this.#host, this.#claimant!];
+    if (!isRetryable(error, client) || StoreError.is(error, "TOO_MANY_REQUESTS")) return false;
+    // A wait for a busy lock times out in a healthy cluster too.
+    if (!StoreError.is(error, "DEADLINE_EXCEEDED")) return true;
+    return session.expiresAt - client.host.clock.now() < OVERDUE_TTL_SHARE * session.ttl * 1_000;
+  }
+
+  #warn(what: string, { error }: Thrown): void {
+    this.#host.client.host.warn(`${this.#text} ${what}: ${stackOf(error)}`, "attempt failed", this.#host.who);
+  }
+}

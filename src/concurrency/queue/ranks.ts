@@ -1,0 +1,74 @@
+/**
+ * Which jobs a worker claims next. If all workers claimed each job at once, every job would cost a log entry for each worker.
+ * So each job ranks the workers, and a worker waits longer the higher its rank is.
+ */
+import type { Random } from "../../platform/random.ts";
+import type { WaitingJob } from "./backlog.ts";
+
+const RANK_MS = 25;
+/** A job that was claimable for this long goes first. Otherwise the jobs of a busy worker would starve. */
+const OVERDUE_MS = 1_000;
+/** Rank 0 may claim from a read of this age. Other ranks need a new read, because rank 0 has probably claimed the job. */
+const PAGE_AGE_MS = 250;
+/** A job with this many losses may be one that kills its process. */
+const SUSPECT_LOSSES = 2;
+
+export function isSuspect({ losses }: Pick<WaitingJob, "losses">): boolean {
+  return losses >= SUSPECT_LOSSES;
+}
+
+/** `index` is the place of the worker among all `count` workers. */
+export function rankOf({ hash }: Pick<WaitingJob, "hash">, index: number, count: number): number {
+  return (index + count - (hash % count)) % count;
+}
+
+export interface Situation {
+  readonly now: number;
+  readonly wallNow: number;
+  /** The age of the page in milliseconds, or "new" right after its read. */
+  readonly pageAge: number | "new";
+  readonly rankOf: (job: WaitingJob) => number;
+  /** If set, it orders the claimable jobs. */
+  readonly random?: Random | undefined;
+  /** The jobs that this worker is running, by id. */
+  readonly running: ReadonlyMap<string, { readonly isSuspect: boolean }>;
+  readonly count: number;
+}
+
+export interface Choice {
+  readonly jobs: readonly WaitingJob[];
+  /** When the first job becomes claimable. 0 or less if one is claimable now, though maybe only after a new read. */
+  readonly waitMs: number;
+}
+
+/**
+ * Chooses up to `count` jobs. A worker runs only one suspect at a time. So a job that kills its process cannot take the
+ * same healthy jobs along until they have failed too.
+ */
+export function choose(page: Iterable<WaitingJob>, situation: Situation): Choice {
+  const { now, wallNow, pageAge, random, running, count } = situation;
+  let hasSuspect = false;
+  for (const run of running.values()) hasSuspect ||= run.isSuspect;
+  let waitMs = Infinity;
+  const claimable: { readonly job: WaitingJob; readonly priority: number }[] = [];
+  for (const job of page) {
+    // An id can come back while its last run still waits for a response.
+    if (running.has(job.id) || (hasSuspect && isSuspect(job))) continue;
+    const rank = situation.rankOf(job);
+    const dueInMs = job.folder === "delayed" ? job.time - wallNow : -Infinity;
+    const claimableInMs = Math.max(job.seenAt - now, dueInMs) + rank * RANK_MS;
+    waitMs = Math.min(waitMs, claimableInMs);
+    const isPageUsable = pageAge === "new" || (rank === 0 && pageAge < PAGE_AGE_MS);
+    if (claimableInMs > 0 || !isPageUsable) continue;
+    claimable.push({ job, priority: random?.next() ?? (-claimableInMs >= OVERDUE_MS ? -1 : rank) });
+  }
+  claimable.sort((a, b) => a.priority - b.priority || a.job.time - b.job.time);
+  const chosen = new Map<string, WaitingJob>();
+  for (const { job } of claimable) {
+    if (chosen.size === count) break;
+    if (hasSuspect && isSuspect(job)) continue;
+    hasSuspect ||= isSuspect(job);
+    chosen.set(job.id, job);
+  }
+  return { jobs: [...chosen.values()], waitMs };
+}

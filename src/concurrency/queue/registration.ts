@@ -1,0 +1,36 @@
+/** A worker's session, and its key in `workers/`. The worker's claims are its own for as long as that key exists. */
+import { StoreError } from "../../base/errors.ts";
+import { awaitCleanup } from "../../lock-queue/waiter.ts";
+import type { ClientCallContext } from "../call-context.ts";
+import { closing, Session } from "../session.ts";
+import { workerName, workerValue } from "./format.ts";
+import type { QueueHost } from "./host.ts";
+
+export interface Registration {
+  readonly session: Session;
+  readonly worker: string;
+}
+
+/** Returns undefined if the store is full. `close()` of the client calls `interrupt`, and waits until the session is closed. */
+export async function register(
+  { client, format, who }: QueueHost,
+  ttl: number,
+  context: ClientCallContext,
+  interrupt: () => void,
+): Promise<Registration | undefined> {
+  for (;;) {
+    let session: Session | undefined;
+    try {
+      session = await context.retry((call) => Session.open(client, { ttl, ...call }));
+      if (!session.startJob({ describe: () => `jobs of ${who}`, interrupt })) throw closing();
+      const [{ lease }, worker] = [session, workerName(session.lease)];
+      const value = workerValue(client.host.holder);
+      await context.retry((call) => client.put(format.workerKey(worker), value, { lease, ...call }));
+      return { session, worker };
+    } catch (error) {
+      if (session !== undefined) await awaitCleanup(client.host, session.close(), context.cancellation);
+      if (StoreError.is(error, "NO_SPACE")) return undefined;
+      if (!StoreError.is(error, "LEASE_NOT_FOUND")) throw error;
+    }
+  }
+}

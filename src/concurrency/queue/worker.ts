@@ -1,0 +1,233 @@
+/** One call of `Queue.work`. A single loop registers the worker, requeues orphans, and claims jobs. The runs go on beside it. */
+import { Cancellation, onceAborted } from "../../base/abort.ts";
+import { forCaller, StoreError } from "../../base/errors.ts";
+import type { QueueMetrics } from "../../client/job-metrics.ts";
+import { ClientCallContext } from "../call-context.ts";
+import { closing } from "../session.ts";
+import { Backlog, RESCAN_MS, WAITING_FOLDERS, type WaitingJob } from "./backlog.ts";
+import { CLAIM_JOBS_MAX, claim, type JobWithData, readUnclaimed } from "./claims.ts";
+import type { Folder } from "./format.ts";
+import { UnclaimedRuns } from "./full-store.ts";
+import type { QueueHost, WorkerHost } from "./host.ts";
+import { type Handler, JobRun } from "./job-run.ts";
+import { requeueOrphans } from "./orphans.ts";
+import { type Choice, choose, isSuspect, rankOf } from "./ranks.ts";
+import { type Registration, register } from "./registration.ts";
+import { requeue } from "./requeue.ts";
+import { watchFolder } from "./wake-ups.ts";
+
+/** How long a stopping worker lets its jobs run before it aborts their signals. */
+const STOP_GRACE_MS = 5_000;
+
+export interface WorkerOptions<T> extends Handler<T> {
+  readonly concurrency: number;
+  readonly ttl: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+interface Run {
+  readonly isSuspect: boolean;
+  /** Never rejects. */
+  readonly ended: Promise<void>;
+}
+
+export class QueueWorker<T> {
+  readonly #host: WorkerHost;
+  readonly #options: WorkerOptions<T>;
+  /** Ends when the worker must claim no more jobs. */
+  readonly #context: ClientCallContext;
+  readonly #interrupted = new Cancellation();
+  readonly #backlog: Backlog;
+  readonly #unclaimed = new UnclaimedRuns();
+  /** By the id of the job. */
+  readonly #runs = new Map<string, Run>();
+  /** The ends of earlier sessions. */
+  #retired: Promise<unknown> | undefined;
+  #registration: Registration | undefined;
+  #workers: readonly string[] = [];
+  #areWorkersStale = true;
+  /** True from a `NO_SPACE` until the next rescan. */
+  #isFull = false;
+  #rescanAt = -Infinity;
+  #woken = new Cancellation();
+  #hasRun = false;
+
+  constructor(host: QueueHost, metrics: QueueMetrics, options: WorkerOptions<T>) {
+    this.#host = { ...host, metrics, interrupted: this.#interrupted };
+    this.#options = options;
+    this.#context = new ClientCallContext(host.client, { signal: options.signal });
+    this.#backlog = new Backlog(host);
+  }
+
+  async run(): Promise<void> {
+    using context = this.#context;
+    const { clock, closed } = this.#host.client.host;
+    const interrupt = (): void =>
+      this.#interrupted.abort(() => new StoreError("CANCELLED", { message: "quorate: the worker is stopping" }));
+    const unsubscribe = onceAborted(closed, interrupt);
+    const stopped = new Promise<void>((resolve) => onceAborted(context.cancellation, resolve));
+    const tasks = [...WAITING_FOLDERS, "workers" as const].map((folder) => this.#watch(folder));
+    tasks.push(this.#loop());
+    const ended = Promise.all(tasks.map((task) => task.catch((error: unknown) => this.#fail(error))));
+
+    await stopped;
+    const isByCaller = this.#options.signal?.aborted === true;
+    const grace = clock.after(STOP_GRACE_MS, interrupt);
+    await ended;
+    this.#retire();
+    await this.#retired;
+    grace.cancel();
+    unsubscribe();
+    // The outcome "rejected" would say that no job has run.
+    if (!isByCaller) throw forCaller(context.ended, this.#hasRun ? "unknown" : undefined);
+  }
+
+  #fail(error: unknown): void {
+    const cause = this.#host.client.host.sessions.isClosing ? closing() : error;
+    this.#context.end(StoreError.is(cause) ? cause : new StoreError("INTERNAL", { cause }));
+  }
+
+  #wake(): void {
+    this.#woken.abort(() => undefined);
+  }
+
+  #watch(folder: Extract<Folder, "ready" | "delayed" | "workers">): Promise<void> {
+    return watchFolder(this.#host, folder, this.#context, (key) => {
+      if (folder === "workers") this.#areWorkersStale = true;
+      else if (key === undefined) this.#backlog.rewind();
+      else if (!this.#backlog.notePut(folder, key)) return;
+      this.#wake();
+    });
+  }
+
+  async #loop(): Promise<void> {
+    const { clock } = this.#host.client.host;
+    while (this.#context.ended === undefined) {
+      this.#woken = new Cancellation();
+      await this.#refreshWorkers();
+      const waitMs = Math.min(await this.#startJobs(), this.#rescanAt - clock.now());
+      if (waitMs > 0) await this.#context.pause(Math.ceil(waitMs), this.#woken);
+      // Runs that end together free their places for one claim.
+      await new Promise<void>((resolve) => clock.defer(resolve));
+    }
+  }
+
+  async #refreshWorkers(): Promise<void> {
+    const [host, context] = [this.#host, this.#context];
+    const now = host.client.host.clock.now();
+    if (now >= this.#rescanAt) {
+      this.#rescanAt = now + RESCAN_MS;
+      this.#backlog.rewind();
+      this.#areWorkersStale = true;
+      this.#isFull = false;
+    }
+    if (this.#registration?.session.isAlive === false) this.#retire();
+    if (this.#registration === undefined && !this.#isFull) {
+      this.#registration = await register(host, this.#options.ttl, context, () => this.#fail(closing()));
+      if (this.#registration === undefined) this.#noteFull();
+      onceAborted(this.#registration?.session.ended, () => this.#wake());
+      this.#areWorkersStale = true;
+    }
+    if (!this.#areWorkersStale) return;
+    this.#areWorkersStale = false;
+    this.#workers = await requeueOrphans(host, this.#registration?.worker, new Set(this.#runs.keys()), context);
+    // Somebody has deleted the worker's key, so its jobs are orphans.
+    if (this.#index < 0) this.#registration?.session.orphan();
+  }
+
+  /** The session is closed only after its runs. They may still commit, and their claims would become orphans. */
+  #retire(): void {
+    const session = this.#registration?.session;
+    this.#registration = undefined;
+    const closed = Promise.all([...this.#runs.values()].map(({ ended }) => ended)).then(() =>
+      session?.[Symbol.asyncDispose](),
+    );
+    this.#retired = Promise.all([this.#retired, closed]).then(() => {});
+  }
+
+  /** The place of this worker among all workers. -1 if it is not registered. */
+  get #index(): number {
+    return this.#registration === undefined ? -1 : this.#workers.indexOf(this.#registration.worker);
+  }
+
+  #noteFull(): void {
+    const { client, who } = this.#host;
+    client.host.warn(`the store is full, so a worker of ${who} cannot claim jobs`, "no space", who);
+    this.#isFull = true;
+    this.#backlog.invalidate();
+  }
+
+  /** Returns how many milliseconds the worker may sleep. */
+  async #startJobs(): Promise<number> {
+    const [backlog, index, count] = [this.#backlog, this.#index, this.#workers.length];
+    const mayStart = this.#isFull ? this.#unclaimed.areAllowed(index, count) : index >= 0;
+    if (!mayStart || this.#runs.size >= this.#options.concurrency) return Infinity;
+    let { jobs, waitMs } = this.#choose(this.#host.client.host.clock.now() - backlog.readAt);
+    if (jobs.length === 0 && (backlog.isStale || waitMs <= 0)) {
+      await backlog.read(this.#context, (job) => !this.#isFull || this.#unclaimed.allows(job, index, count));
+      ({ jobs, waitMs } = this.#choose("new"));
+    }
+    if (jobs.length === 0) return backlog.isStale ? 0 : waitMs;
+    this.#context.throwIfEnded();
+    backlog.remove(jobs);
+    const taken = await (this.#isFull ? this.#runUnclaimed(jobs) : this.#claimAndRun(jobs));
+    // Other workers are ahead of this page.
+    if (taken < jobs.length) backlog.invalidate();
+    return 0;
+  }
+
+  #choose(pageAge: number | "new"): Choice {
+    const { clock, random } = this.#host.client.host;
+    const [index, count] = [this.#index, this.#workers.length];
+    const page = [...this.#backlog.jobs].filter((job) => !this.#isFull || this.#unclaimed.allows(job, index, count));
+    return choose(page, {
+      now: clock.now(),
+      wallNow: clock.wallNow(),
+      pageAge,
+      rankOf: (job) => (count === 0 ? 0 : rankOf(job, index, count)),
+      // Without registered workers there are no ranks. Random jobs make it unlikely that two workers run the same one.
+      random: count === 0 ? random : undefined,
+      running: this.#runs,
+      count: Math.min(CLAIM_JOBS_MAX, this.#options.concurrency - this.#runs.size),
+    });
+  }
+
+  /** Returns how many jobs the worker has got. */
+  async #claimAndRun(jobs: readonly WaitingJob[]): Promise<number> {
+    const claimant = this.#registration!;
+    let claimed: readonly JobWithData[] | undefined;
+    try {
+      claimed = await claim(this.#host, claimant.worker, jobs);
+    } catch (error) {
+      if (!StoreError.is(error, "NO_SPACE")) throw error;
+      this.#noteFull();
+      return 0;
+    }
+    if (claimed === undefined) {
+      claimant.session.orphan();
+      return 0;
+    }
+    this.#unclaimed.reset();
+    if (this.#context.ended === undefined && claimant.session.isAlive) {
+      for (const one of claimed) this.#start(one, claimant);
+    } else await Promise.allSettled(claimed.map(({ job }) => requeue(this.#host, job)));
+    return claimed.length;
+  }
+
+  async #runUnclaimed(jobs: readonly WaitingJob[]): Promise<number> {
+    const found = await readUnclaimed(this.#host, jobs, this.#context);
+    this.#context.throwIfEnded();
+    for (const one of found) this.#start(one, undefined);
+    return found.length;
+  }
+
+  #start({ job, data }: JobWithData, claimant: Registration | undefined): void {
+    this.#hasRun = true;
+    const ended = new JobRun(this.#host, this.#options, job, claimant).run(data).then((outcome) => {
+      this.#unclaimed.noteRun(job.id, outcome, claimant !== undefined);
+      this.#runs.delete(job.id);
+      this.#wake();
+    });
+    this.#runs.set(job.id, { isSuspect: isSuspect(job), ended });
+  }
+}

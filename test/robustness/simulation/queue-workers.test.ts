@@ -1,0 +1,394 @@
+/** How the workers of a `Queue` find and share jobs, and what a crash, a stop, an outage or a full store does to them. */
+import { describe, expect, test } from "vitest";
+import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
+import type { WaitingJob } from "../../../src/concurrency/queue/backlog.ts";
+import { waitingValue } from "../../../src/concurrency/queue/format.ts";
+import { choose } from "../../../src/concurrency/queue/ranks.ts";
+import { type Job, op, StoreError } from "../../../src/index.ts";
+import { ruleOf } from "../../../src/protocol/request-table.ts";
+import type { RangeRequest, Request } from "../../../src/protocol/requests.ts";
+import { lostResponse, openQueues, untilAborted, writes } from "../../support/queues.ts";
+
+const NONE = { ready: 0, delayed: 0, running: 0, failed: 0 };
+const named = (count: number): string[] => Array.from({ length: count }, (_, i) => `job${String(i).padStart(4, "0")}`);
+const isClaim = (request: Request): boolean => writes(request, "put", "q/running/");
+const isWrite = (request: Request): boolean => ruleOf(request, "changes") === "store";
+const rangesIn = (requests: readonly Request[], folder: string): RangeRequest[] =>
+  requests
+    .flatMap((request) => (request.kind === "txn" ? request.success : []))
+    .filter((each): each is RangeRequest => each.kind === "range" && decodeUtf8(each.key).startsWith(folder));
+
+describe("finding jobs", () => {
+  test("a watch wakes an idle worker, which writes nothing meanwhile", async () => {
+    const { stage, add, start, runFor, runs } = await openQueues();
+    const web = await start();
+    web.work();
+    await runFor(1_000);
+    web.requests.length = 0;
+    await runFor(30_000);
+    expect(web.requests.filter(isWrite)).toEqual([]);
+    await add("a");
+    const addedAt = stage.now;
+    await runFor(1_000);
+    expect(runs[0]!.at - addedAt).toBeLessThan(100);
+  });
+
+  test("a worker finds a job although its watches have stalled", async () => {
+    const { add, start, runFor, runs } = await openQueues();
+    const web = await start();
+    const watch = web.client.watch.bind(web.client);
+    web.client.watch = (_, options) => watch("elsewhere", options);
+    web.work();
+    await runFor(1_000);
+    await add("a");
+    await runFor(5_000);
+    expect(runs).toHaveLength(1);
+  });
+
+  test("the worker's clock judges a delayed job, and no clock holds back a ready one", async () => {
+    const { stage, queue, start, runFor, runs, counts } = await openQueues();
+    const [web, ahead] = [await start(), await start()];
+    stage.cluster.setClock(ahead.name, 1, 3_600_000);
+    const worker = web.work();
+    await runFor(1_000);
+    const from = stage.now;
+    const adds = [2_000, 12_000, 16_000].map((delayMs) => queue.add(0, { id: `${delayMs}`, delayMs }));
+    await stage.settle(Promise.all([...adds, ahead.queue.add(0, { id: "0" })]));
+    await runFor(13_000);
+    expect(runs.map(({ id, at }) => [id, Math.floor((at - from) / 200)])).toEqual([
+      ["0", 0],
+      ["2000", 10],
+      ["12000", 60],
+    ]);
+    worker.stop();
+    expect(await counts()).toEqual({ ...NONE, delayed: 1 });
+    await runFor(4_000);
+    expect(await counts()).toEqual({ ...NONE, ready: 1 });
+  });
+
+  test("reads are bounded: a page, from the first job on, and five seconds ahead", async () => {
+    const { stage, add, start, runFor, runs } = await openQueues();
+    await add(...named(600));
+    const web = await start();
+    web.work(undefined, { concurrency: 100 });
+    await runFor(3_000);
+    expect(runs.map(({ id }) => id)).toEqual(named(600));
+    const ready = rangesIn(web.requests, "q/ready/");
+    expect(ready.filter(({ limit }) => limit !== 256)).toEqual([]);
+    expect(decodeUtf8(ready.at(-1)!.key)).toMatch(/job0256$/);
+    const ends = rangesIn(web.requests, "q/delayed/").map(({ rangeEnd }) =>
+      Number(decodeUtf8(rangeEnd!).split("/")[2]),
+    );
+    expect(Math.max(...ends) - stage.world.clock.wallNow()).toBeLessThan(5_000);
+    const claims = web.requests.filter(isClaim).map((txn) => (txn.kind === "txn" ? txn.success.length : 0));
+    expect(Math.max(...claims)).toBe(32);
+  });
+});
+
+describe("sharing jobs", () => {
+  test("a lone job takes three writes, however many workers are idle", async () => {
+    const { add, start, runFor, runs } = await openQueues();
+    const webs = await Promise.all(named(6).map(() => start({ preferLeader: true })));
+    for (const web of webs) web.work();
+    await runFor(1_000);
+    for (const web of webs) web.requests.length = 0;
+    for (const id of named(12)) await add(id).then(() => runFor(500));
+    expect(webs.flatMap(({ requests }) => requests.filter(isWrite))).toHaveLength(2 * 12);
+    expect(new Set(runs.map(({ on }) => on)).size).toBeGreaterThan(3);
+  });
+
+  test("a worker prefers overdue jobs, then low ranks, and only rank 0 uses an earlier read", () => {
+    const job = (id: string, hash: number, seenMs: number): WaitingJob => {
+      const index = { key: encodeUtf8(id), id, modRevision: 1, time: -seenMs };
+      return { ...index, attempts: 0, losses: 0, folder: "ready", hash, seenAt: -seenMs };
+    };
+    const page = [job("overdue", 3, 1_075), job("second", 1, 500), job("early", 2, 49), job("first", 0, 0)];
+    const situation = { now: 0, wallNow: 0, rankOf: ({ hash }: WaitingJob) => hash, running: new Map(), count: 9 };
+    const chosen = (pageAge: number | "new") => choose(page, { ...situation, pageAge }).jobs.map(({ id }) => id);
+    expect([chosen("new"), chosen(249), chosen(250)]).toEqual([["overdue", "first", "second"], ["first"], []]);
+  });
+
+  test("two workers that claim a job at once do not both get it", async () => {
+    const { add, start, runFor, runs } = await openQueues();
+    for (const web of [await start(), await start()]) {
+      web.fault = (request, send) => (isClaim(request) ? web.sleep(500).then(send) : undefined);
+      web.work(untilAborted);
+    }
+    await add("a");
+    await runFor(3_000);
+    expect(runs).toHaveLength(1);
+  });
+
+  test("a claim whose response is lost is found again", async () => {
+    const { add, start, runFor, runs } = await openQueues();
+    await add("a");
+    const web = await start();
+    web.loseResponse(isClaim);
+    web.work();
+    await runFor(1_000);
+    expect(runs).toMatchObject([{ id: "a", attempt: 1 }]);
+  });
+
+  test("a worker whose key is gone claims nothing until it has registered again", async () => {
+    const { add, client, start, runFor, runs, get } = await openQueues();
+    await add("a");
+    const web = await start();
+    web.fault = (request, send) => {
+      if (!isClaim(request)) return undefined;
+      web.fault = undefined;
+      return client.delete("q/workers/", { prefix: true }).then(send);
+    };
+    web.work(untilAborted);
+    await runFor(3_000);
+    expect([runs.length, (await get("q/running/"))[0]!.json()]).toMatchObject([1, { losses: 0 }]);
+  });
+
+  test("a worker does not claim an id again while its last run waits for a response", async () => {
+    const { add, queue, start, runFor, runs } = await openQueues();
+    await add("a");
+    const web = await start();
+    const isFinish = (request: Request) => writes(request, "deleteRange", "q/data/");
+    web.loseResponse(isFinish, () => queue.add(0, { id: "a" }).then(() => web.sleep(1_000)));
+    web.work(() => runs.length > 1 && web.sleep(12_000), { concurrency: 2 });
+    await runFor(20_000);
+    expect(runs).toHaveLength(2);
+  });
+});
+
+describe("a lost worker", () => {
+  test("costs a loss and no attempt, and a long job of a live worker stays with it", async () => {
+    const { add, start, runFor, runs, get } = await openQueues();
+    await add("a");
+    const [first, second] = [await start(), await start()];
+    first.work(untilAborted, { attempts: 1 });
+    await runFor(500);
+    second.work(untilAborted, { attempts: 1 });
+    await runFor(30_000);
+    expect(runs).toHaveLength(1);
+    first.host.kill("process");
+    await runFor(11_000);
+    expect(runs[1]).toMatchObject({ on: second.name, attempt: 1 });
+    expect((await get("q/running/"))[0]!.json()).toMatchObject({ attempts: 0, losses: 1 });
+  });
+
+  test("its jobs move as soon as its key is gone", async () => {
+    const { stage, client, add, start, runFor, runs, get } = await openQueues();
+    await add("a");
+    const first = await start();
+    first.work(untilAborted);
+    await runFor(500);
+    const [{ lease }] = (await get("q/workers/")) as [Awaited<ReturnType<typeof get>>[number]];
+    (await start()).work();
+    await runFor(500);
+    first.host.kill("process");
+    await stage.settle(client.lease.revoke(lease));
+    await runFor(500);
+    expect(runs).toHaveLength(2);
+  });
+
+  test("a job that kills its process fails alone", async () => {
+    const { add, start, runFor, failed, runs, counts } = await openQueues();
+    await add("a killer", ...named(7));
+    for (let restarts = 0; restarts < 6; restarts++) {
+      const web = await start();
+      const fn = ({ id }: Job) =>
+        id === "a killer" ? web.sleep(100).then(() => web.host.kill("process")) : web.sleep(300);
+      web.work((job) => fn(job).then(() => (web.host.up ? undefined : new Promise(() => {}))), {
+        concurrency: 8,
+        ttl: 2,
+      });
+      await runFor(6_000);
+    }
+    expect(await failed()).toMatchObject([{ id: "a killer", attempts: 0, error: expect.stringContaining("5 times") }]);
+    expect([runs.filter(({ id }) => id === "a killer").length, await counts()]).toEqual([5, { ...NONE, failed: 1 }]);
+  });
+
+  test("only losses in a row count", async () => {
+    const { stage, client, start, runFor, get } = await openQueues();
+    await stage.settle(client.put("q/data/a", "1"));
+    await stage.settle(client.put("q/ready/0000000000000001/a", waitingValue({ attempts: 0, losses: 4 })));
+    (await start()).work(() => Promise.reject(new Error("boom")));
+    await runFor(400);
+    expect((await get("q/delayed/"))[0]!.json()).toMatchObject({ attempts: 1, losses: 0 });
+  });
+
+  test("a worker requeues its own unused claim", async () => {
+    const { stage, client, add, start, runFor, runs } = await openQueues();
+    await add("a");
+    const web = await start();
+
+    web.work(async () => {
+      if (runs.length > 1) return;
+      await web.sleep(1_000);
+      throw new Error("boom");
+    });
+    await runFor(500);
+    const emptyStore = await stage.fill(client);
+    await runFor(1_000);
+    await emptyStore();
+    await runFor(5_000);
+    expect(runs).toHaveLength(2);
+  });
+});
+
+describe("an outage", () => {
+  test.each([7_000, 30_000])("of %i ms uses up no attempt", async (ms) => {
+    const { stage, add, start, runFor, runs, counts } = await openQueues();
+    await add("reads", "waits", "ends");
+    const web = await start();
+    const fn = async (job: Job): Promise<void> => {
+      if (runs.length > 3) return;
+      await web.sleep(1_000);
+      if (job.id === "reads") await web.client.get("x");
+      if (job.id === "waits") await Promise.race([untilAborted(job), web.sleep(20_000)]);
+    };
+    const worker = web.work(fn, { concurrency: 3, attempts: 1 });
+    await runFor(900);
+    for (const member of stage.cluster.names) stage.cluster.pause(member, true);
+    await runFor(ms);
+    for (const member of stage.cluster.names) stage.cluster.pause(member, false);
+    await runFor(25_000);
+    expect([worker.result, await counts()]).toEqual(["running", NONE]);
+    expect(runs.filter(({ id }) => id === "ends")).toHaveLength(1);
+  });
+
+  test("a job that always outlasts its session fails at last", async () => {
+    const { add, start, runFor, failed } = await openQueues();
+    await add("a");
+    const web = await start();
+    web.work(
+      async (job) => {
+        web.fault = (request) => (request.kind === "leaseKeepAlive" ? Promise.reject(lostResponse()) : undefined);
+        await untilAborted(job);
+      },
+      { ttl: 2 },
+    );
+    await runFor(20_000);
+    expect(await failed()).toMatchObject([{ id: "a", attempts: 0 }]);
+  });
+});
+
+describe("a stop", () => {
+  test.each(["signal", "close"])("by %s waits five seconds, and a return after the abort is no finish", async (how) => {
+    const { stage, add, start, runFor, get, keys, runs } = await openQueues();
+    await add("a quick", "b returns", "c throws", "d commits", "e waits");
+    const web = await start();
+    let abortedAt = 0;
+    const fn = async (job: Job): Promise<void> => {
+      if (job.id === "a quick") return await web.sleep(4_000);
+      await untilAborted(job);
+      abortedAt = stage.now;
+      if (job.id === "c throws") throw job.signal.reason;
+      if (job.id === "d commits") await job.commit([op.put("receipt", "")]);
+    };
+    const worker = web.work(fn, { concurrency: 4, attempts: 1 });
+    await runFor(500);
+    const stoppedAt = stage.now;
+    if (how === "signal") worker.stop();
+    else void web.client.close();
+    await runFor(6_000);
+    expect([abortedAt - stoppedAt, runs.length]).toEqual([expect.closeTo(5_000), 4]);
+    expect(worker.result).toEqual(how === "signal" ? "resolved" : expect.objectContaining({ code: "CANCELLED" }));
+    const ready = (await get("q/ready/")).map((kv) => [kv.keyText().split("/")[3], kv.text()]);
+    expect(ready).toEqual(
+      ["b returns", "c throws", "e waits"].map((id) => [id, waitingValue({ attempts: 0, losses: 0 })]),
+    );
+    expect([await keys("receipt"), await keys("q/workers/")]).toEqual([["receipt"], []]);
+  });
+
+  test("gives back a job whose claim was in flight", async () => {
+    const { add, start, runFor, runs, get } = await openQueues();
+    await add("a");
+    const web = await start();
+    web.fault = (request, send) => (isClaim(request) ? send().finally(() => worker.stop()) : undefined);
+    const worker = web.work();
+    await runFor(1_000);
+    expect([runs, worker.result, (await get("q/ready/"))[0]?.json()]).toMatchObject([[], "resolved", { losses: 0 }]);
+  });
+
+  test("ends during an outage too", async () => {
+    const { add, start, runFor } = await openQueues();
+    await add("a");
+    const web = await start();
+    const worker = web.work(() => web.sleep(1_000));
+    await runFor(500);
+    web.disconnect();
+    worker.stop();
+    await runFor(15_000);
+    expect(worker.result).toBe("resolved");
+  });
+
+  test("by an error waits for the running jobs, and then throws it", async () => {
+    const { add, start, runFor, counts } = await openQueues();
+    await add("a");
+    const web = await start();
+    const worker = web.work(() => web.sleep(2_000), { concurrency: 2 });
+    await runFor(500);
+    web.fault = (request) => (isClaim(request) ? Promise.reject(new StoreError("PERMISSION_DENIED")) : undefined);
+    await add("b");
+    await runFor(3_000);
+    expect([worker.result, await counts()]).toMatchObject([{ code: "PERMISSION_DENIED" }, { ...NONE, ready: 1 }]);
+  });
+});
+
+describe("a full store", () => {
+  async function openFull(jobs: number, registered: number, late: number, fn: (job: Job) => unknown = () => {}) {
+    const rig = await openQueues();
+    const { stage, client, queue, start, runFor } = rig;
+    await stage.settle(Promise.all(named(jobs).map((id) => queue.add(0, { id, delayMs: 2_000 }))));
+    const startWorkers = async (count: number): Promise<void> => {
+      for (const web of await Promise.all(named(count).map(() => start())))
+        web.work((job) => web.sleep(100).then(() => fn(job)), { concurrency: 2 });
+    };
+    await startWorkers(registered);
+    await runFor(500);
+    const emptyStore = await stage.fill(client);
+    await startWorkers(late);
+    await runFor(15_000);
+    return { ...rig, emptyStore };
+  }
+
+  test("registered workers drain it without repeats", async () => {
+    const { runs, counts } = await openFull(60, 3, 1);
+    expect([runs.length, await counts()]).toEqual([60, NONE]);
+  });
+
+  test("workers that cannot register drain it with few repeats", async () => {
+    const { runs, counts } = await openFull(100, 0, 3);
+    expect(await counts()).toEqual(NONE);
+    expect(runs.length).toBeLessThan(130);
+  });
+
+  test("each job gets one try, until there is space", async () => {
+    const { runs, counts, emptyStore, runFor } = await openFull(
+      5,
+      1,
+      0,
+      ({ id }) => id === "job0000" && Promise.reject(1),
+    );
+    expect([runs.length, await counts()]).toEqual([5, { ...NONE, ready: 1 }]);
+    await emptyStore();
+    await runFor(5_500);
+    expect(runs[5]).toMatchObject({ id: "job0000", attempt: 1 });
+  });
+
+  test("a job with two losses waits for space", async () => {
+    const { stage, client, start, runFor, runs } = await openQueues();
+    await stage.settle(client.put("q/data/a", "1"));
+    await stage.settle(client.put("q/ready/0000000000000001/a", waitingValue({ attempts: 0, losses: 2 })));
+    await stage.fill(client);
+    (await start()).work();
+    await runFor(6_000);
+    expect(runs).toEqual([]);
+  });
+
+  test("jobs that need space to commit wait for it", async () => {
+    const { runs, emptyStore, runFor, get } = await openFull(10, 1, 0, ({ id, commit }) =>
+      commit([op.put(`done/${id}`, "")]),
+    );
+    expect(runs.length).toBeLessThanOrEqual(2);
+    await emptyStore();
+    await runFor(7_000);
+    expect((await get("done/")).map(({ version }) => version)).toEqual(Array(10).fill(1));
+  });
+});

@@ -1,0 +1,191 @@
+/** `increment` and `rateLimit`, on virtual time. */
+import { describe, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { increment, rateLimit } from "../../../src/index.ts";
+import { expectGoldenLines } from "../../support/golden.ts";
+import { openQueues, writes } from "../../support/queues.ts";
+
+const times = <T>(count: number, call: (i: number) => T): T[] => Array.from({ length: count }, (_, i) => call(i));
+const isSwap = (request: Parameters<typeof writes>[0]): boolean => writes(request, "put", "n");
+
+describe("increment", () => {
+  test("gives each caller its own number, and a client's callers share a write", async () => {
+    const { stage, start, get } = await openQueues();
+    const clients = [await start(), await start()].map(({ client }) => client);
+    const numbers = await stage.settle(Promise.all(times(100, (i) => increment(clients[i % 2]!, "n"))));
+    expect(numbers.toSorted((a, b) => a - b)).toEqual(times(100, (i) => i + 1));
+    expect((await get("n")).map((kv) => [kv.text(), kv.version])).toEqual([["100", 2]]);
+  });
+
+  test("keeps the keys of namespaces apart", async () => {
+    const { stage, client } = await openQueues();
+    const [a, b] = [client.namespace("a/"), client.namespace("b/")];
+    const calls = [increment(a, "n"), increment(b, "n", { by: -5 }), increment(client, "a/n", { by: 2 })];
+    expect(await stage.settle(Promise.all(calls))).toEqual([1, -5, 3]);
+  });
+
+  test("keeps the lease of its key", async () => {
+    const { stage, client, keys, runFor } = await openQueues();
+    await stage.settle(client.put("n", "41", { ttl: 5 }));
+    expect(await stage.settle(increment(client, "n"))).toBe(42);
+    await runFor(7_000);
+    expect(await keys("n")).toEqual([]);
+  });
+
+  test("changes nothing if the value or the sum is no safe integer", async () => {
+    const { stage, client } = await openQueues();
+    for (const value of ["", "1.5", "0x10", " 1", "1e3", "9007199254740992", `${Number.MAX_SAFE_INTEGER}`]) {
+      await stage.settle(client.put("n", value));
+      expect(await stage.failure(increment(client, "n"))).toMatchObject({ code: "INVALID_VALUE", outcome: "rejected" });
+      expect(await stage.settle(client.getText("n"))).toBe(value);
+    }
+    const [tooMuch, less] = [stage.failure(increment(client, "n")), increment(client, "n", { by: -1 })];
+    expect(await tooMuch).toMatchObject({ code: "INVALID_VALUE", outcome: "rejected" });
+    expect(await stage.settle(less)).toBe(Number.MAX_SAFE_INTEGER - 1);
+    expect(await stage.failure(increment(client, "n", { by: 0.5 }))).toMatchObject({ code: "INVALID_REQUEST" });
+    expect(await stage.failure(increment(client, ""))).toMatchObject({ code: "EMPTY_KEY" });
+  });
+
+  test("does not resend a write whose response is lost", async () => {
+    const { stage, start } = await openQueues();
+    const web = await start();
+    web.loseResponse(isSwap);
+    expect(await stage.failure(increment(web.client, "n"))).toMatchObject({ outcome: "unknown" });
+    expect(await stage.settle(increment(web.client, "n"))).toBe(2);
+  });
+
+  test("is rejected by a full store", async () => {
+    const { stage, client } = await openQueues();
+    await stage.fill(client);
+    expect(await stage.failure(increment(client, "n"))).toMatchObject({ code: "NO_SPACE", outcome: "rejected" });
+  });
+
+  test("one caller's abort or timeout fails no other", async () => {
+    const { stage, start } = await openQueues();
+    const web = await start();
+    web.fault = (_, send) => web.sleep(1_000).then(send);
+    const stop = new AbortController();
+    void web.sleep(1_500).then(() => stop.abort());
+    const calls = [{ timeoutMs: 500 }, { signal: stop.signal }, {}].map((options) =>
+      increment(web.client, "n", options),
+    );
+    expect(await stage.settle(Promise.allSettled(calls))).toMatchObject([
+      { reason: { code: "DEADLINE_EXCEEDED", outcome: "rejected" } },
+      { reason: { code: "CANCELLED", outcome: "unknown" } },
+      { value: 2 },
+    ]);
+  });
+
+  test("a batch without callers does not delay the next one", async () => {
+    const { stage, start, runFor } = await openQueues();
+    const web = await start();
+    await stage.settle(increment(web.client, "n"));
+    for (const member of stage.cluster.names) stage.cluster.pause(member, true);
+    const stop = new AbortController();
+    const first = increment(web.client, "n", { signal: stop.signal, timeoutMs: 60_000 }).catch(() => {});
+    await runFor(100);
+    stop.abort();
+    await first;
+    web.requests.length = 0;
+    void increment(web.client, "n").catch(() => {});
+    await runFor(100);
+    expect(web.requests).toMatchObject([{ kind: "range" }]);
+  });
+
+  test("waiting calls have a memory budget", async () => {
+    const { stage, start } = await openQueues();
+    const { client } = await start({ limits: { clientQueueBytes: 100_000, queueViewsBytes: 1 << 20 } });
+    const results = await stage.settle(Promise.allSettled(times(100, (i) => increment(client, `n${i % 2}`))));
+    expect(results[20]).toMatchObject({ value: 11 });
+    expect(results[99]).toMatchObject({ reason: { code: "TOO_MANY_REQUESTS", outcome: "rejected" } });
+    expect(await stage.settle(increment(client, "other"))).toBe(1);
+  });
+
+  test("a steady winner does not starve a distant client", async () => {
+    const { stage, start } = await openQueues();
+    const [near, far] = [await start({ preferLeader: true }), await start()];
+    far.fault = (_, send) => far.sleep(60).then(send);
+    let isRunning = true;
+    const callers = times(2, async () => {
+      while (isRunning) await increment(near.client, "n");
+    });
+    for (let i = 0; i < 3; i++) expect(await stage.settle(increment(far.client, "n"))).toBeGreaterThan(i + 1);
+    isRunning = false;
+    await stage.settle(Promise.all(callers));
+  });
+});
+
+describe("rateLimit", () => {
+  const options = { limit: 10, windowMs: 60_000, cost: 3 };
+
+  test("allows its limit in a window, and a denial writes nothing", async () => {
+    const { stage, start, runFor } = await openQueues();
+    const { client, requests } = await start();
+    const results = await stage.settle(Promise.all(times(4, () => rateLimit(client, "n", options))));
+    expect(results.map(({ allowed, remaining }) => `${allowed} ${remaining}`)).toEqual([
+      "true 7",
+      "true 4",
+      "true 1",
+      "false 1",
+    ]);
+    await runFor(20_000);
+    requests.length = 0;
+    const { allowed, retryAfterMs } = await stage.settle(rateLimit(client, "n", options));
+    expect([allowed, Math.round(retryAfterMs / 1_000), requests.map(({ kind }) => kind)]).toEqual([
+      false,
+      40,
+      ["range"],
+    ]);
+    await runFor(retryAfterMs);
+    expect(await stage.settle(rateLimit(client, "n", options))).toEqual({
+      allowed: true,
+      remaining: 7,
+      retryAfterMs: 0,
+    });
+  });
+
+  test("grants one lease for a window, and its key expires after the window", async () => {
+    const { stage, client, get, runFor } = await openQueues();
+    const leaseAfterCall = async () => {
+      await stage.settle(rateLimit(client, "n", options));
+      return (await get("n"))[0]!.lease;
+    };
+    const first = await leaseAfterCall();
+    await runFor(59_000);
+    expect(await leaseAfterCall()).toBe(first);
+    await runFor(4_000);
+    expect(await get("n")).toEqual([]);
+  });
+
+  test("a later call does not get the denial of an earlier read", async () => {
+    const { stage, client, start, runFor } = await openQueues();
+    const web = await start();
+    const once = { limit: 1, windowMs: 60_000 };
+    await stage.settle(rateLimit(web.client, "n", once));
+    web.fault = (_, send) => send().finally(() => web.sleep(1_000));
+    const early = rateLimit(web.client, "n", once);
+    await runFor(500);
+    await stage.settle(client.delete("n"));
+    const results = await stage.settle(Promise.all([early, rateLimit(web.client, "n", once)]));
+    expect(results.map(({ allowed }) => allowed)).toEqual([false, true]);
+  });
+
+  test("rejects bad options, and a key with other data", async () => {
+    const { stage, client } = await openQueues();
+    for (const bad of [{ cost: 11 }, { limit: 0 }, { windowMs: undefined as never }])
+      expect(await stage.failure(rateLimit(client, "n", { ...options, ...bad }))).toMatchObject({
+        code: "INVALID_REQUEST",
+      });
+    await stage.settle(increment(client, "n"));
+    expect(await stage.failure(rateLimit(client, "n", options))).toMatchObject({ code: "INVALID_VALUE" });
+    expect(await stage.settle(client.getText("n"))).toBe("1");
+  });
+});
+
+test("golden bytes of a counter and a window", async () => {
+  const { stage, client, get } = await openQueues();
+  await stage.settle(increment(client, "counter", { by: -12 }));
+  await stage.settle(rateLimit(client, "window", { limit: 5, windowMs: 1_000, cost: 2 }));
+  const [counter, window] = await get("");
+  expectGoldenLines("counters", { counter: counter!.value, window: encodeUtf8(window!.text().replace(/\d+}/, "0}")) });
+});
