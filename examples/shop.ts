@@ -5,61 +5,42 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import {
-  type Client,
-  ConfigWatcher,
-  connect,
-  type LeaseGrantResponse,
-  op,
-  putEphemeral,
-  withLeadership,
-} from "quorate";
+import { type Client, ConfigWatcher, connect, op, putEphemeral, Queue, rateLimit, withLeadership } from "quorate";
 import { type Simulation, simulate } from "quorate/testing";
 import * as v from "valibot";
 
 const Limits = v.object({ ordersPerMinute: v.number() });
 const Report = v.object({ by: v.string(), orders: v.number() });
+const ordersOf = (client: Client) => new Queue(client, "queues/orders", v.object({ customer: v.string() }));
 
 /** Accepts orders within a rate limit, and enqueues them. */
 async function openWebServer(client: Client, name: string) {
   const limits = await ConfigWatcher.open(client, "config/limits", Limits);
   const flags = await ConfigWatcher.open(client, "flags/", v.boolean(), { prefix: true });
   await putEphemeral(client, `servers/${name}`, "ready");
-  let minute = -1;
-  let lease!: Promise<LeaseGrantResponse>;
+  const orders = ordersOf(client);
 
   /** Returns the HTTP status code. */
   return async (customer: string): Promise<number> => {
     if (flags.current.get("closed")) return 503;
-    // All keys of a minute share a lease. With the option `ttl`, each put would grant its own lease.
-    const now = Math.floor(Date.now() / 60_000);
-    if (now !== minute) {
-      [minute, lease] = [now, client.lease.grant(120)];
-      lease.catch(() => (minute = -1)); // the next order retries
-    }
-    // Each put increments the version of a key, so the version counts the orders.
-    const options = { lease: (await lease).id, prevKv: true };
-    const { prevKv, revision } = await client.put(`rate/${customer}/${now}`, "", options);
-    if ((prevKv?.version ?? 0) >= (limits.current?.ordersPerMinute ?? 1)) return 429;
-    // Revisions are unique and increase, so the keys of the queue sort in FIFO order.
-    await client.put(`queue/${String(revision).padStart(16, "0")}`, customer);
+    const limit = limits.current?.ordersPerMinute ?? 1;
+    if (!(await rateLimit(client, `rates/${customer}`, { limit, windowMs: 60_000 })).allowed) return 429;
+    await orders.add({ customer });
     return 202;
   };
 }
 
-/** The elected worker processes the orders, and writes a report each second. If it dies, another one takes over. */
+/** All workers process orders. The elected one also writes a report each second. If it dies, another one takes over. */
 async function runWorker(client: Client, name: string): Promise<void> {
-  await withLeadership(client, "locks/worker", async ({ isOwner, signal }) => {
+  const processing = ordersOf(client).work(({ id, data, commit }) => commit([op.put(`done/${id}`, data.customer)]));
+  const reporting = withLeadership(client, "locks/report", async ({ isOwner, signal }) => {
     for (; !signal.aborted; await sleep(1_000)) {
-      for await (const order of client.list("queue/")) {
-        const done = op.put(order.keyText().replace("queue", "done"), name);
-        await client.txn().if(isOwner()).then(op.delete(order.key), done).commit();
-      }
       const { count } = await client.get("done/", { prefix: true, countOnly: true });
       const report = op.put("report", JSON.stringify({ by: name, orders: count }));
       await client.txn().if(isOwner()).then(report).commit();
     }
   });
+  await Promise.all([processing, reporting]);
 }
 
 /** The same functions, unchanged, on simulated machines. */
@@ -80,7 +61,7 @@ function scenario(sim: Simulation): void {
     const { kvs: done } = await client.get("done/", { prefix: true });
     // An order without a response may be done too.
     assert.ok(done.length >= orders.accepted && done.length <= orders.accepted + orders.failed);
-    for (const { version } of done) assert.equal(version, 1);
+    for (const { createRevision, modRevision } of done) assert.equal(modRevision, createRevision);
     assert.equal((await client.getJson("report", Report))?.orders, done.length);
   });
 }

@@ -145,14 +145,16 @@ test("shop.ts, as real processes of which two are killed", { timeout: 300_000 },
   expect(await done(3)).not.toBe(first);
 });
 
-test("the shop example's rate limiter takes one lease per minute, not one per customer", async () => {
+test("the shop example's rate limit denies orders, and takes one lease for a window", async () => {
   const { client, env } = await member();
+  await client.put("config/limits", '{ "ordersPerMinute": 3 }');
   const port = String(await freeBlock(1));
   const shop = run("shop.ts", env, "web", "web1", port);
   await shop.until(({ stdout }) => stdout.includes("takes orders"));
-  for (const customer of ["ada", "bob", "eve", "kim", "lea"]) {
-    expect((await fetch(`http://127.0.0.1:${port}/${customer}`)).status).toBe(202);
-  }
-  // One more is for the server's ephemeral key, and one for the next minute if it has begun.
-  expect((await client.lease.list()).leases.length).toBeLessThanOrEqual(3);
+  const statuses = await Promise.all(
+    [1, 2, 3, 4].map(async () => (await fetch(`http://127.0.0.1:${port}/ada`)).status),
+  );
+  expect(statuses.toSorted()).toEqual([202, 202, 202, 429]);
+  // One more is for the server's ephemeral key.
+  expect((await client.lease.list()).leases).toHaveLength(2);
 });
