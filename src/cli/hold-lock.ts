@@ -57,7 +57,7 @@ export async function holdLock(
   const { ttl, and = [] } = flags;
   if ([name, ...and].includes("")) fail("badArguments", "a lock needs a name");
   if (words[0] === "") fail("badArguments", "the command to run is empty");
-  // execa loads slowly. So load it only for a command, and before the lock is held.
+  // Load it only for a command, and before the lock is held.
   if (words.length > 0) await import("./subprocess.ts");
   if (flags.read && flags.permits !== undefined) fail("badArguments", "use either --read or --permits");
   const permits = flags.read ? READERS : flags.permits;

@@ -7,7 +7,8 @@ import { readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { execa } from "execa";
+import crossSpawn from "cross-spawn";
+import { messageOf } from "../base/errors.ts";
 import { isWindows } from "../platform/node/windows.ts";
 import { oncePerInterrupt } from "./signals.ts";
 
@@ -47,13 +48,24 @@ export async function runCommand(
 ): Promise<number | string | undefined> {
   // On Windows, Node.js itself kills a child that is not detached when this process exits.
   const watchdog = isWindows ? undefined : startWatchdog();
-  const stdin = input === undefined ? "inherit" : input;
-  // This function terminates the command itself, because execa does not reach its descendants.
-  const options = { env, detached: !isWindows, cleanup: false, forceKillAfterDelay: false, reject: false } as const;
-  const child = execa(file, args, { ...options, stdio: [stdin, "inherit", "inherit"] });
-  const ended = child.then(({ exitCode, signal, code, cause, originalMessage }) => {
-    if (code === "E2BIG") throw cause;
-    return exitCode ?? (signal === undefined ? String(originalMessage) : 128 + constants.signals[signal]);
+  let child: ChildProcess;
+  try {
+    // Unlike Node.js, cross-spawn also starts scripts on Windows, such as `npm.cmd`.
+    child = crossSpawn(file, args, {
+      env: { ...process.env, ...env },
+      detached: !isWindows,
+      stdio: [input === undefined ? "inherit" : "pipe", "inherit", "inherit"],
+    });
+  } catch (error) {
+    watchdog?.stdin?.end();
+    if ((error as NodeJS.ErrnoException).code === "E2BIG") throw error;
+    return messageOf(error);
+  }
+  // The command need not read its input.
+  child.stdin?.on("error", () => {}).end(input);
+  const ended = new Promise<number | string>((resolve) => {
+    child.on("error", (error) => resolve(error.message));
+    child.once("exit", (code, signal) => resolve(code ?? 128 + constants.signals[signal!]));
   });
   if (child.pid === undefined) {
     watchdog?.stdin?.end();
