@@ -28,7 +28,7 @@ function summaryOf({ copied, deleted, kept, skipped, leftOut }: SyncCounts, mode
   if (mode === "overwrite") return `copied ${copied} keys, skipped ${skipped + kept} with a lease, ${locks}`;
   if (mode !== "once")
     return `copied ${copied} keys, deleted ${deleted}, ${locks}. Now replicating each change, until Ctrl-C`;
-  const differing = kept === 0 ? "" : `\n${kept} other keys differ, and keep their values. --overwrite replaces them`;
+  const differing = kept === 0 ? "" : `\nkept ${kept} keys that differ. --overwrite replaces them`;
   return `copied ${copied} keys, skipped ${skipped} with a lease, ${locks}${differing}`;
 }
 

@@ -82,7 +82,7 @@ test("mirror --once copies, says what it has skipped, and ends", async () => {
   expect(await quorate([...command, "--replace"])).toMatchObject({ code: 128, stdout: "" });
 
   await two.client().put("a", "newer");
-  expect((await quorate(command)).stdout).toMatch(/^copied 0 keys.*\n1 other keys differ.*--overwrite/);
+  expect((await quorate(command)).stdout).toMatch(/^copied 0 keys.*\nkept 1 keys that differ.*--overwrite/);
   expect(await two.client().getText("a")).toBe("newer");
   expect(await quorate([...command, "--overwrite"])).toEqual({ code: 0, stdout, stderr: "" });
   expect(await two.client().getText("a")).toBe("restored");
