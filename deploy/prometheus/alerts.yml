@@ -29,7 +29,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has no leader, so writes are unavailable"
-          action: A quorum of members must be running and able to reach each other. First run the missing members again on their disks, with the last good release if they crash. That loses nothing. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss
+          action: A quorum of members must be running and able to reach each other. First run the missing members again on their disks, with the last good release if they crash. That loses nothing. If the quorum is permanently lost, `quorate recover` restores a store that has the autopilot. Without it, see docs/operations/deployment.md#recover-from-quorum-loss
 
       - alert: QuorateStateHashMismatch
         expr: quorate_state_hash_mismatch > 0

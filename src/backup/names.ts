@@ -52,7 +52,18 @@ export interface Marker {
   readonly unknownFormat?: number | undefined;
   /** Set if `recover --to` has begun the generation: the revision to which it went back. */
   readonly wentBackTo?: number | undefined;
+  /**
+   * Set if a recovery without a quorum has begun the generation: the newest state that it has kept, as its source or as a
+   * backup. An old member with later writes saves them below `lost/`.
+   */
+  readonly kept?: Pick<Position, "generation" | "term" | "index" | "revision"> | undefined;
 }
+
+/**
+ * The `markerTime` of the seal with which a superseded member stops its cluster. No marker has this time, so no replica of
+ * any release goes on from that seal without an operator.
+ */
+export const SUPERSEDED = 1;
 
 export const BACKUPS = "backups/";
 export const MARKERS = "generations/";
@@ -101,7 +112,7 @@ export function encodeMarker(marker: Marker): string {
 export function decodeMarker(text: string, generation: number): Marker {
   let unknownFormat: number | undefined;
   try {
-    const { version, id, peerId, clusterToken, revision, time, wentBackTo } = JSON.parse(text);
+    const { version, id, peerId, clusterToken, revision, time, wentBackTo, kept } = JSON.parse(text);
     if (Number.isSafeInteger(version) && version !== FORMAT) unknownFormat = version;
     if (
       parseId(id) &&
@@ -118,6 +129,7 @@ export function decodeMarker(text: string, generation: number): Marker {
         time,
         unknownFormat,
         ...(Number.isSafeInteger(wentBackTo) && { wentBackTo }),
+        ...([kept?.generation, kept?.term, kept?.index, kept?.revision].every(Number.isSafeInteger) && { kept }),
       };
     }
   } catch {

@@ -306,13 +306,14 @@ export class Node implements AsyncDisposable {
    *
    * With `to`, it takes the cluster back to that moment instead, also while the cluster runs. That undoes all later writes.
    *
-   * Throws `BAD_CONFIG` while the cluster has a quorum, if no data is left, or if no backup has the moment; `UNAVAILABLE` if the
-   * backup target fails; `CLUSTER_MISMATCH` or `CANCELLED` if another call was first; and `STOPPED` if the node closes.
+   * Throws `BAD_CONFIG` while the cluster has a quorum, while no replica responds at an address that `gone` does not name, if no data
+   * is left, or if no backup has the moment; `UNAVAILABLE` if the backup target fails; `CLUSTER_MISMATCH` or `CANCELLED` if another
+   * call was first; and `STOPPED` if the node closes.
    */
   async recover(options: RecoverOptions = {}): Promise<Recovery> {
     check(RECOVER_OPTIONS, options);
-    const { to, dryRun, lockDelayMs } = options;
-    const recovery = this.#replica.recover({ to: to?.toString(), dryRun, lockDelayMs });
+    const { to, dryRun, lockDelayMs, gone } = options;
+    const recovery = this.#replica.recover({ to: to?.toString(), dryRun, lockDelayMs, gone });
     return recovery.catch((error: unknown) => throwForCaller(explainStop(error)));
   }
 

@@ -4,6 +4,7 @@ import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../
 import { twoHistories } from "../backup/chain.ts";
 import { type Moment, whyNotFound } from "../backup/moment.ts";
 import { type Backup, nameOf, newestFirst, positionOf } from "../backup/names.ts";
+import { LOST } from "../base/backup-names.ts";
 import { badConfig, bareMessageOf, StoreError } from "../base/errors.ts";
 import { printable } from "../base/printable.ts";
 import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";
@@ -19,7 +20,7 @@ export async function catalogAt(url: string): Promise<Catalog> {
   return new Catalog(nodeWorld({ dir: "." }), await openBackupUrl(url));
 }
 
-const BACKUP_NAME = /\/(backups\/[^/?]+\.(?:snap|log))(?=\?|$)/;
+const BACKUP_NAME = /\/((?:backups|lost)\/[^/?]+\.(?:snap|log))(?=\?|$)/;
 
 /** The bytes of a snapshot file, which can be read several times. */
 export interface OpenSnapshot {
@@ -62,6 +63,8 @@ export async function openSnapshot(file: string, to?: Moment): Promise<OpenSnaps
     contents.marker?.revision ?? 0,
   );
   if (name === undefined && newestUpload(contents) === undefined) throw badConfig(`there is no backup at ${file}`);
+  if (name?.startsWith(LOST))
+    return { read: () => catalog.read(name), close: closeNothing, knownRevision, time: undefined, corrupt: [] };
   const named = name === undefined ? undefined : positionOf(name);
   if (name !== undefined && named === undefined) throw badConfig(`${file} is not the URL of an automatic backup`);
 

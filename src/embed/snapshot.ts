@@ -1,5 +1,6 @@
 import { restorable } from "../backup/chain.ts";
 import { nameOf } from "../backup/names.ts";
+import { urlOf } from "../base/backup-names.ts";
 import { deferred } from "../base/deferred.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
@@ -104,7 +105,7 @@ export async function listBackups(url: string, ignored?: unknown): Promise<reado
   catalog.requireKnownFormat();
   return restorable(objects).map((backup) => {
     const { time, generation, revision, isSealed } = backup;
-    return { url: url.replace(/\/*(?=\?|$)/, `/${nameOf(backup)}`), time, generation, revision, isSealed };
+    return { url: urlOf(url, nameOf(backup)), time, generation, revision, isSealed };
   });
 }
 

@@ -4,6 +4,7 @@
  * names and descriptions, and a test compares them with the table.
  */
 
+import { lostName, urlOf } from "../base/backup-names.ts";
 import { formatId } from "../base/ids.ts";
 import { majority } from "../base/majority.ts";
 import { restartAdvice, STATEFULSET_ADVICE } from "../base/restart-advice.ts";
@@ -38,6 +39,7 @@ export type HealthCheckId =
   | "CertificateExpiring"
   | "BackupsFail"
   | "NoBackup"
+  | "LostWrites"
   | "ClockSkew"
   | "DuplicateClientUrl"
   | "PeerUnreachable"
@@ -152,8 +154,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     severity: "critical",
     limit: 0,
     text: "{cluster} has no leader, so writes are unavailable",
-    action: `A quorum of members must be running and able to reach each other. ${restartAdvice(false, "the missing members")}. If the quorum is permanently lost, see docs/operations/deployment.md#recover-from-quorum-loss`,
-    autopilotAction: `A spare cannot replace a voter without a quorum. ${restartAdvice(false, "the missing voters")}. If the disks are lost, see docs/operations/backup-and-restore.md`,
+    action: `A quorum of members must be running and able to reach each other. ${restartAdvice(false, "the missing members")}. If the quorum is permanently lost, \`quorate recover\` restores a store that has the autopilot. Without it, see docs/operations/deployment.md#recover-from-quorum-loss`,
+    autopilotAction: `A spare cannot replace a voter without a quorum. ${restartAdvice(false, "the missing voters")}. If their disks are lost, \`quorate recover\` restores the store: see docs/operations/backup-and-restore.md#recover-a-cluster`,
     podNote: `${STATEFULSET_ADVICE}.`,
     find: ({ all, responding, running }) => {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
@@ -402,6 +404,20 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       return once(last > 0 && isOld, "quorate snapshot save backup.snap");
     },
   },
+  LostWrites: {
+    severity: "warning",
+    limit: 0,
+    text: "a recovery of {cluster} lacks writes of the old cluster, which {object} in the backup target has",
+    action:
+      "Restore that snapshot beside the cluster, and copy the keys that you need. Then delete the object. See docs/operations/backup-and-restore.md#lost-writes",
+    hasNoAlert: true,
+    find: ({ responding }, limit) =>
+      responding.flatMap(({ now, backupUrl = "URL" }) => {
+        const object = lostName({ generation: now.lostGeneration, revision: now.lostRevision });
+        const command = `quorate snapshot restore ${shellWord(urlOf(backupUrl, object))} --data-dir lost-keys`;
+        return once(now.lostRevision > limit, command, { placeholders: { object } });
+      }),
+  },
   ClockSkew: {
     severity: "warning",
     limit: 1,
@@ -573,7 +589,7 @@ function withConnection(
   flags: readonly string[],
   responding: readonly Responding[],
 ): string {
-  if (!/^quorate (status|top|compaction|member|snapshot)\b/.test(command)) return command;
+  if (!/^quorate (status|top|compaction|member|snapshot save)\b/.test(command)) return command;
   if (endpoints.length === 0) return [command, ...flags].join(" ");
   // `snapshot save` takes only one endpoint.
   const urls = responding.flatMap(({ member }) => member.clientUrls);

@@ -146,6 +146,13 @@ export interface Stats extends Sample, Trends {
   readonly oldestBackupAt: number;
   /** The same for the oldest one since which every moment can be restored. */
   readonly backupsGaplessSince: number;
+  /**
+   * The generation of the newest snapshot below `lost/` in the backup target, which has writes that a recovery lacks. 0 if there is
+   * none, or if this is not the leader.
+   */
+  readonly lostGeneration: number;
+  /** The revision of that snapshot. */
+  readonly lostRevision: number;
   /** How many automatic backups in a row have failed. Only the leader takes them. */
   readonly backupFailures: number;
 }

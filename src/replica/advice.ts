@@ -10,13 +10,17 @@ export function adviceOf(
   hasSecret: boolean,
 ): Config["advice"] {
   const { ownCommand = "quorate", recoverCommand, recoverTargetCommand, saveCommand } = world;
-  const run = (verb: string): string =>
-    `run \`${ownCommand} ${verb} ${shellWord(String(peerUrl))}${hasSecret ? " --secret-file FILE" : ""}\``;
+  const run = (verb: string, flags = ""): string =>
+    `run \`${ownCommand} ${verb} ${shellWord(String(peerUrl))}${hasSecret ? " --secret-file FILE" : ""}${flags}\``;
   const guide = "(docs/operations/backup-and-restore.md#recover-a-cluster)";
   const runOwn = (command: string | undefined): string => `run \`${command?.replace("quorate", () => ownCommand)}\``;
-  const recoverHere = `${peerUrl === undefined ? "call `node.recover()`" : run("recover")} ${guide}`;
-  // Prefer the command with the backup URL, because it needs neither the secret nor access to the peer port.
-  const recover = recoverTargetCommand === undefined ? recoverHere : `${runOwn(recoverTargetCommand)} ${guide}`;
+  const recoverWith = (words: readonly string[], isHere: boolean): string => {
+    const flags = words.map((word) => ` ${shellWord(word)}`).join("");
+    // Prefer the command with the backup URL, because it needs neither the secret nor access to the peer port.
+    if (!isHere && recoverTargetCommand !== undefined) return `${runOwn(recoverTargetCommand + flags)} ${guide}`;
+    return `${peerUrl === undefined ? "call `node.recover()`" : run("recover", flags)} ${guide}`;
+  };
+  const recoverHere = recoverWith([], true);
   const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
   // Prefer a snapshot through the client address, because a platform may delete the directory of a replica that stops.
   const save = (clientUrl: string | undefined): string | undefined =>
@@ -25,7 +29,8 @@ export function adviceOf(
       : runOwn(`quorate snapshot save FILE --endpoints ${shellWord(clientUrl)}`);
   return {
     bootstrap: run("bootstrap"),
-    recover,
+    recover: recoverWith([], false),
+    recoverWith,
     recoverHere,
     unseal: recoverCommand === undefined ? recoverHere : offline,
     save,

@@ -123,6 +123,8 @@ interface Target {
   failures: number;
   /** A replica at this address has sent a report, or an attempt to reach it has failed. */
   wasTried: boolean;
+  /** This replica itself has responded at the address. */
+  isSelf?: true;
   /** Why there is no link, although something responds at the address. */
   problem: string | undefined;
   /**
@@ -214,6 +216,13 @@ export class Links {
    */
   get found(): ReadonlySet<string> {
     return new Set([...this.#targets.values()].flatMap(({ link }) => link?.received?.report.instance ?? []));
+  }
+
+  /** The dialled addresses at which a replica responds now. */
+  get responding(): ReadonlySet<string> {
+    return new Set(
+      [...this.#targets.values()].flatMap(({ url, link, isSelf }) => (isSelf || link?.received ? url : [])),
+    );
   }
 
   /** Why there is no link to a dialled address at which something responds, for example because of a wrong secret. */
@@ -422,7 +431,10 @@ export class Links {
     // the link, and does not redial.
     if (link.received.report.instance === this.#options.instance) {
       link.received = undefined;
-      if (link.target !== undefined) this.#drop(link, "done");
+      if (link.target !== undefined) {
+        link.target.isSelf = true;
+        this.#drop(link, "done");
+      }
     }
     this.#options.onChange();
   }

@@ -4,13 +4,9 @@ import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { Random } from "../platform/random.ts";
 import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
+import { DISCOVERED_MAX } from "./search.ts";
 
 const DISCOVERY_TIMEOUT_MS = 10_000;
-/**
- * A replica dials at most this many of the discovered addresses. That is enough, because any replica that it reaches
- * tells it the members.
- */
-const DISCOVERED_MAX = 32;
 
 export interface HookWorld {
   readonly clock: Clock;
@@ -117,9 +113,9 @@ export function discoveryOf(
     if (!Array.isArray(found) || !found.every((address) => typeof address === "string")) {
       throw new TypeError("the result is not a list of addresses");
     }
+    // The replica dials only the first addresses of a long list, so each call begins at a random one.
     const first = found.length > DISCOVERED_MAX ? Math.floor(world.random.next() * found.length) : 0;
-    const some = [...found.slice(first), ...found.slice(0, first)].slice(0, DISCOVERED_MAX);
-    return some.map((address) => peerUrlOf(address, ownUrl));
+    return [...found.slice(first), ...found.slice(0, first)].map((address) => peerUrlOf(address, ownUrl));
   };
   return new Polled(world, "discovery", call, DISCOVERY_TIMEOUT_MS);
 }

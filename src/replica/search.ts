@@ -8,6 +8,8 @@ import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
 
 /** Milliseconds between two calls of discovery, or two reads of the backup target, while the replica has no leader. */
 export const SEARCH_INTERVAL_MS = 1_000;
+/** A replica dials only so many discovered addresses, because any replica that it reaches tells it the members. */
+export const DISCOVERED_MAX = 32;
 /** Milliseconds between two calls of discovery on the leader, which looks for a second cluster. */
 const RECHECK_INTERVAL_MS = 10_000;
 /**
@@ -82,7 +84,9 @@ export function nextSearch(last: Search, facts: ReplicaFacts): Search {
   }
 
   const all = members.flatMap((each) => (each.id === facts.id ? [] : urlsOf(each, addresses)));
-  if (discoveryIntervalMs(facts) !== undefined) all.push(...config.seeds, ...(discovery?.value ?? []));
+  // `recover` needs a response from each address.
+  const discovered = discovery?.value?.slice(0, facts.isRecovering ? Infinity : DISCOVERED_MAX) ?? [];
+  if (discoveryIntervalMs(facts) !== undefined) all.push(...config.seeds, ...discovered);
   if (!hasPlan(facts)) {
     const informants = cluster === undefined ? reports.filter(({ instance }) => found.has(instance)) : peers;
     all.push(...informants.flatMap(({ memberUrls }) => memberUrls));

@@ -1,5 +1,5 @@
 /** The public types of a replica's status. They have a file of their own, so that the package's types need no internal ones. */
-import { count, flag, object, type Schema, schema } from "../base/validate.ts";
+import { count, flag, listOf, object, type Schema, schema, text } from "../base/validate.ts";
 import { TTL_MAX } from "../protocol/requests.ts";
 import type { AutopilotStatus } from "../protocol/responses.ts";
 
@@ -46,6 +46,11 @@ export interface RecoverOptions {
    * free after it. By default, old locks expire, and each new one waits for its own TTL and 5 seconds, but at least 15.
    */
   readonly lockDelayMs?: number | undefined;
+  /**
+   * The addresses of `peers` or `discovery` whose replicas will never run again with their data. A recovery refuses while no replica
+   * responds at any other address. If a named replica still runs, two clusters may serve, and the old one's writes are lost. Default: none.
+   */
+  readonly gone?: readonly string[] | undefined;
 }
 
 /** A call of `recover` as plain data, so that it can be sent to the replica that carries it out. */
@@ -76,6 +81,7 @@ export const RECOVER_OPTIONS: Schema<RecoverOptions> = object<RecoverOptions>({
   to: schema("a revision, or a time as a string", (to) => typeof to === "string" || count.validate(to) === undefined),
   dryRun: flag,
   lockDelayMs: LOCK_DELAY,
+  gone: listOf(text),
 });
 
 /** What a recovery has done, or would do. */

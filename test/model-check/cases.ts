@@ -15,6 +15,7 @@ import { RAFT_CASES } from "./raft-cases.ts";
 import type { Options as RequestsOptions } from "./recovery-requests.ts";
 import type { Model } from "./search.ts";
 import type { Options as SharedOptions } from "./shared-locks.ts";
+import type { Budget as SupersededBudget } from "./superseded-generations.ts";
 
 export interface Case {
   /** The component under test, then the scenario: "client-sessions/forget". */
@@ -65,6 +66,9 @@ const startup = (options: StartupOptions) => async (): Promise<Model> =>
 
 const generations = (options: GenerationsOptions) => async (): Promise<Model> =>
   new (await import("./generations.ts")).GenerationsModel(options);
+
+const superseded = (budget: SupersededBudget) => async (): Promise<Model> =>
+  new (await import("./superseded-generations.ts")).SupersededModel(budget);
 
 const requests = (options: RequestsOptions) => async (): Promise<Model> =>
   new (await import("./recovery-requests.ts")).RequestsModel(options);
@@ -602,6 +606,18 @@ export const CASES: readonly Case[] = [
       budget: { write: 2, seal: 2, backup: 1, copy: 1, recover: 2, crash: 1, wipe: 1 },
     }),
     worlds: undefined,
+  },
+  {
+    name: "autopilot/gone",
+    what: "a recovery beside a voter that moves, stops, loses its disk or is cut off. Discovery may fail",
+    model: superseded({ swap: 1, seal: 1, backup: 1, cut: 1, wipe: 1, stale: 1, recover: 1 }),
+    worlds: 1_536,
+  },
+  {
+    name: "autopilot/wrong-gone",
+    what: "a wrong `gone` leaves an old voter, which writes, and then learns of that. A second recovery follows",
+    model: superseded({ write: 2, copy: 1, backup: 1, cut: 1, recover: 2, lie: 1 }),
+    worlds: 1_460,
   },
   {
     name: "autopilot/swap",

@@ -18,6 +18,7 @@ import { PROTOCOL_MUTANTS } from "./mutants/protocol.ts";
 import { RAFT_MUTANTS } from "./mutants/raft.ts";
 import { RAFT_HOST_MUTANTS } from "./mutants/raft-host.ts";
 import { REPLICA_MUTANTS } from "./mutants/replica.ts";
+import { REPLICA_RECOVERY_MUTANTS } from "./mutants/replica-recovery.ts";
 import { SERVER_MUTANTS } from "./mutants/server.ts";
 import { SERVER_BACKUP_MUTANTS } from "./mutants/server-backup.ts";
 import { STATE_MACHINE_MUTANTS } from "./mutants/state-machine.ts";
@@ -39,6 +40,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...RAFT_HOST_MUTANTS,
   ...REPLICA_MUTANTS,
+  ...REPLICA_RECOVERY_MUTANTS,
   ...SERVER_MUTANTS,
   ...SERVER_BACKUP_MUTANTS,
   ...STATE_MACHINE_MUTANTS,

@@ -142,6 +142,7 @@ const PURE_PATHS = [
   "src/autopilot/zones.ts",
   "src/backup/chain.ts",
   "src/backup/log-tail.ts",
+  "src/backup/lost.ts",
   "src/backup/moment.ts",
   "src/backup/names.ts",
   "src/backup/ownership.ts",

@@ -62,6 +62,8 @@ export class SimulatedReplicas {
   snapshotDelayMs = 0;
   /** Whether the replicas that start from now on run on Kubernetes. */
   isInPod = false;
+  /** The `backup.url` of the replicas that start from now on. It only tells targets apart. */
+  backupUrl: string | undefined;
   #starts = 0;
   readonly #options: (replicas: SimulatedReplicas) => ReplicaOptions;
   readonly #log: (host: string) => Logger;
@@ -79,7 +81,11 @@ export class SimulatedReplicas {
 
   /** Starts a replica on this host. Resolves when it listens, which takes virtual time. */
   async start(host: string, options: ReplicaOptions = {}): Promise<SimulatedReplica> {
-    const process = { ...this.world.host(host).boot(this.#log(host)), isInPod: this.isInPod };
+    const process = {
+      ...this.world.host(host).boot(this.#log(host)),
+      isInPod: this.isInPod,
+      backupUrl: this.backupUrl,
+    };
     const all = { name: host, listenPeerUrl: peerUrlOf(host), secret: SECRET, ...this.#options(this), ...options };
     const target = all.backup?.target ?? this.#targetOf(host, process.clock);
     const own = { autopilot: {}, ...all, backup: all.backup && { ...all.backup, target } };

@@ -16,6 +16,7 @@ interface RecoverFlags {
   readonly yes?: boolean;
   readonly dryRun?: boolean;
   readonly lockDelay?: number;
+  readonly gone?: readonly string[];
 }
 
 type Recover = (request: RecoveryRequest, signal: AbortSignal) => Promise<Recovery>;
@@ -38,18 +39,27 @@ export function registerRecover(program: QuorateCommand): void {
       "undo all writes after this revision, or time such as 2026-12-28T09:30:00Z; the cluster may run",
     )
     .option("--yes", "with --to: do not ask for a confirmation")
+    .option(
+      "--gone <addresses>",
+      "the peer addresses of replicas that will never run again with their data, separated by commas",
+      (list: string, earlier: readonly string[] = []) => [...earlier, ...list.split(",").map((each) => each.trim())],
+    )
     .option("--dry-run", "only say which state would be used, and what may be lost")
     .option("--lock-delay <duration>", "for how long no lock is granted afterwards (its TTL plus 5s)", parseDuration)
     .examples(
       "$ quorate recover s3://bucket/my-app",
+      "$ quorate recover s3://bucket/my-app --gone ws://10.0.0.8:7401,ws://10.0.0.9:7401",
       "$ quorate recover s3://bucket/my-app --to 2026-12-28T09:30:00Z",
       "$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run",
       "$ quorate recover --data-dir data",
     )
     .run(async ({ tls, format }, address: string | undefined, flags: RecoverFlags) => {
-      const { dataDir, to, yes = false, dryRun = false, lockDelay } = flags;
+      const { dataDir, to, yes = false, dryRun = false, lockDelay, gone } = flags;
       if ((address === undefined) === (dataDir === undefined))
         fail("badArguments", "give a backup URL, a peer address, or --data-dir");
+      if (gone?.includes("")) fail("badArguments", "--gone has an empty address");
+      if (gone !== undefined && dataDir !== undefined)
+        fail("badArguments", "--gone needs the backup URL or a peer address");
       const asks = to !== undefined && !yes && !dryRun;
       if (to !== undefined) {
         if (dataDir !== undefined) fail("badArguments", "--to needs the backup URL or a peer address");
@@ -58,7 +68,7 @@ export function registerRecover(program: QuorateCommand): void {
           fail("badArguments", "--to undoes all later writes: look with --dry-run, and confirm with --yes");
       }
       const recover = await recoverFor(address, flags, tls);
-      const request = { ...(to === undefined ? {} : { to }), lockDelayMs: lockDelay && Math.ceil(lockDelay) };
+      const request = { to, gone, lockDelayMs: lockDelay && Math.ceil(lockDelay) };
       if (asks) await confirm(planOf(await untilInterrupted(recover, { ...request, dryRun: true }), true));
       const recovery = await untilInterrupted(recover, { ...request, dryRun });
       if (format === "json" && to !== undefined && !asks) process.stderr.write(`${USERS_GO_BACK}\n`);

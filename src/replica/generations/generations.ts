@@ -122,6 +122,14 @@ export function firstRevisionOf(founding: Founding): number {
   return isRecovery(founding) ? founding.recovery.revision : (founding.source?.position.revision ?? 1);
 }
 
+/** See `Marker.kept`. What `recover --to` undoes stays in the backups, so it is not lost. */
+export function keptBy(founding: Founding): Marker["kept"] {
+  if (founding.kind !== "recovery") return undefined;
+  const kept = founding.chosen === undefined ? founding.source?.position : founding.down?.contents.backups[0];
+  const { generation = 0, term = 0, index = 0, revision = 1 } = kept ?? {};
+  return { generation, term, index, revision };
+}
+
 /** What a replica knows of its cluster's generations. */
 export interface Knowledge {
   readonly cluster: ClusterIdentity | undefined;

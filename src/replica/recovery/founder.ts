@@ -49,6 +49,7 @@ import {
   firstRevisionOf,
   isOvertaken,
   isRecovery,
+  keptBy,
   peerIdOf,
   type RecoveryPlan,
   undoOf,
@@ -179,6 +180,11 @@ export class Founder {
     const contents = await this.#list(this.#catalog, true);
     this.#catalog.requireKnownFormat();
     return contents;
+  }
+
+  /** After this, `read` shows all earlier uploads. Throws `UNAVAILABLE`. */
+  awaitFreshListing(pause: () => Promise<unknown>): Promise<void> {
+    return this.#catalog!.awaitFreshListing(pause);
   }
 
   withoutCorrupt(contents: Contents | undefined): Contents | undefined {
@@ -416,7 +422,7 @@ export class Founder {
     const time = Math.round(clock.wallNow());
     const wentBackTo = isRecovery(founding) ? founding.chosen?.position.revision : undefined;
     const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time, wentBackTo };
-    const winner = await this.#catalog.claim(marker).catch((error: unknown) => {
+    const winner = await this.#catalog.claim({ ...marker, kept: keptBy(founding) }).catch((error: unknown) => {
       // The outcome is unknown: the marker may have been created, and then stops the old generation.
       throw withOutcome(error, "unknown");
     });

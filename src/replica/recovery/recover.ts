@@ -24,7 +24,8 @@ import {
   undoOf,
 } from "../generations/generations.ts";
 import { mayHaveLeader } from "../generations/uploads.ts";
-import { isLeader, type Search } from "../search.ts";
+import { peerUrlOf } from "../polled.ts";
+import { isLeader, SEARCH_INTERVAL_MS, type Search } from "../search.ts";
 import { RECOVER_OPTIONS, type RecoverOptions, type Recovery, type RecoveryRequest } from "../status.ts";
 import { type Founder, foundCommand, newestRevisionBefore, type OwnData, sealedPosition } from "./founder.ts";
 import {
@@ -75,9 +76,11 @@ export interface RecoveringReplica {
 }
 
 /** Implements `Node.recover`: starts the next generation from the newest state, or from the moment in `request.to`. */
-export async function recover(replica: RecoveringReplica, request: RecoveryRequest): Promise<Recovery> {
-  const { to, isForwarded, generation: named, hasAskedLeader = false, ...options } = request;
-  check(RECOVER_OPTIONS, options);
+export async function recover(replica: RecoveringReplica, given: RecoveryRequest): Promise<Recovery> {
+  const { to, isForwarded, generation: named, hasAskedLeader, gone, ...options } = given;
+  check(RECOVER_OPTIONS, { ...options, gone });
+  const { peerUrl } = replica.currentFacts()[0].config;
+  const request = { ...given, gone: peerUrl === undefined ? [] : gone?.map((address) => peerUrlOf(address, peerUrl)) };
   if (to !== undefined) {
     check(text, to, "to");
     return goBack(replica, request, parseMoment(to));
@@ -91,17 +94,17 @@ export async function recover(replica: RecoveringReplica, request: RecoveryReque
   if (contents !== undefined) {
     // Check the replica's own reasons against a recovery first, because asking through the target for a live leader
     // takes long.
-    await waitOutObjections(replica, contents);
-    await requireSilence(replica, contents, hasAskedLeader);
+    await waitOutObjections(replica, contents, request);
+    await requireSilence(replica, contents, request);
     contents = await read(founder, generation);
   }
   const down = contents && { at: clock.now(), contents };
   const verified = new Set<string>();
   for (;;) {
-    await waitOutObjections(replica, contents);
+    await waitOutObjections(replica, contents, request);
     // Check the reasons against a recovery once more. The founding must begin with no `await` after this check.
     const [facts, search] = replica.currentFacts();
-    const sources = recoverySourcesOf(facts, search, founder.withoutCorrupt(contents));
+    const sources = recoverySourcesOf(facts, search, founder.withoutCorrupt(contents), request);
     if (isObjection(sources)) throw refusal(sources.why);
     const { name, instance, policy } = facts.config;
     const plan = recoveryOf(sources, clock.wallNow(), lockDelayMs);
@@ -151,16 +154,17 @@ async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: 
   const contents = await read(replica.founder, request.generation);
   if (contents === undefined) throw refusal("only a cluster with the option backup can go back");
   const generation = newestGeneration(contents);
-  const facts = await waitForLeaderOrLoss(replica, contents);
+  const facts = await waitForLeaderOrLoss(replica, contents, request);
   const leader = leaderOf(facts);
   if (leader !== undefined) {
     if (request.isForwarded === true) throw refusal(NEW_LEADER);
-    return replica.forward(leader.peerUrl, { ...request, generation });
+    // A leader needs no `gone`, and one of release 0.1.0 would reject it.
+    return replica.forward(leader.peerUrl, { ...request, generation, gone: undefined });
   }
   // Refuse a time in the future: the writes until then would be lost, and a wrong time zone is the likely cause.
   if ("time" in to && to.time > replica.clock.wallNow()) throw refusal("that moment is in the future");
   const uploadedRevision = isLeader(facts) ? await uploadUpTo(replica, to) : undefined;
-  if (uploadedRevision === undefined) await requireSilence(replica, contents, request.hasAskedLeader === true);
+  if (uploadedRevision === undefined) await requireSilence(replica, contents, request);
   return foundAt(replica, to, { ...request, generation }, uploadedRevision);
 }
 
@@ -171,9 +175,10 @@ async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: 
 async function foundAt(
   replica: RecoveringReplica,
   to: Moment,
-  { generation, dryRun = false, lockDelayMs }: RecoveryRequest,
+  request: RecoveryRequest,
   uploadedRevision: number | undefined,
 ): Promise<Recovery> {
+  const { generation, dryRun = false, lockDelayMs } = request;
   const mustSeal = uploadedRevision !== undefined;
   const { clock, founder } = replica;
   const [at, before] = [clock.now(), await read(founder, generation)];
@@ -191,7 +196,9 @@ async function foundAt(
   };
   // Take the facts now. The founding must begin with no `await` after they are checked.
   const [facts, search] = replica.currentFacts();
-  const sources = mustSeal ? recoverySourcesOfLeader(facts, contents) : recoverySourcesOf(facts, search, contents);
+  const sources = mustSeal
+    ? recoverySourcesOfLeader(facts, contents)
+    : recoverySourcesOf(facts, search, contents, request);
   if (isObjection(sources)) throw refusal(sources.why);
   const { name, policy } = facts.config;
   if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
@@ -234,11 +241,15 @@ function leaderOf({ peers, view, isOver }: ReplicaFacts): Report | undefined {
  * Waits until the cluster has a leader, or is down so that a recovery is allowed. During an election, neither is true.
  * Refuses if that lasts.
  */
-async function waitForLeaderOrLoss(replica: RecoveringReplica, contents: Contents): Promise<ReplicaFacts> {
+async function waitForLeaderOrLoss(
+  replica: RecoveringReplica,
+  contents: Contents,
+  request: RecoveryRequest,
+): Promise<ReplicaFacts> {
   const { clock } = replica;
   for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
     const [facts, search] = replica.currentFacts();
-    const sources = recoverySourcesOf(facts, search, contents);
+    const sources = recoverySourcesOf(facts, search, contents, request);
     if (isLeader(facts) || leaderOf(facts) !== undefined || !isObjection(sources)) return facts;
     if (clock.now() >= deadline)
       throw refusal(sources.kind === "quorum" ? `${sources.why}, but no leader` : sources.why);
@@ -274,10 +285,14 @@ async function read(founder: Founder, generation: number | undefined): Promise<C
 }
 
 /** Waits a few seconds for all reasons against a recovery to go away, and refuses the recovery if one remains. */
-async function waitOutObjections(replica: RecoveringReplica, contents: Contents | undefined): Promise<void> {
+async function waitOutObjections(
+  replica: RecoveringReplica,
+  contents: Contents | undefined,
+  request: RecoveryRequest,
+): Promise<void> {
   const { clock } = replica;
   for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
-    const sources = recoverySourcesOf(...replica.currentFacts(), contents);
+    const sources = recoverySourcesOf(...replica.currentFacts(), contents, request);
     if (!isObjection(sources)) return;
     if (clock.now() >= deadline) throw refusal(sources.why);
   }
@@ -285,12 +300,13 @@ async function waitOutObjections(replica: RecoveringReplica, contents: Contents 
 
 /**
  * Refuses the recovery if the backup target shows a live cluster that this replica does not reach. An idle cluster
- * uploads nothing, so this also puts a request into the target, to which a live leader responds.
+ * uploads nothing, so this also puts a request into the target, to which a live leader responds. Afterwards, a listing
+ * shows all uploads.
  */
-async function requireSilence(replica: RecoveringReplica, contents: Contents, hasAskedLeader: boolean): Promise<void> {
-  if (!mayHaveLeader(contents)) return;
-  if (!hasAskedLeader) await requireNoLeader(replica, contents);
-  await requireNoFurtherUpload(replica, contents);
+async function requireSilence(replica: RecoveringReplica, contents: Contents, request: RecoveryRequest): Promise<void> {
+  if (mayHaveLeader(contents) && !request.hasAskedLeader) await requireNoLeader(replica, contents);
+  await replica.founder.awaitFreshListing(() => replica.pause(SEARCH_INTERVAL_MS).then(replica.currentFacts));
+  if (mayHaveLeader(contents)) await requireNoFurtherUpload(replica, contents, request);
 }
 
 async function requireNoLeader(replica: RecoveringReplica, contents: Contents): Promise<void> {
@@ -303,7 +319,11 @@ async function requireNoLeader(replica: RecoveringReplica, contents: Contents): 
  * After a recent upload, waits until the next one is overdue, and refuses the recovery if one arrives, or if a leader
  * responds. The recent upload alone proves nothing: it may be the last one of a leader that has lost its quorum.
  */
-async function requireNoFurtherUpload(replica: RecoveringReplica, contents: Contents): Promise<void> {
+async function requireNoFurtherUpload(
+  replica: RecoveringReplica,
+  contents: Contents,
+  request: RecoveryRequest,
+): Promise<void> {
   const { clock, log } = replica;
   const startedAt = clock.now();
   let overdueAt = uploadOverdueAt(replica.currentFacts()[0]);
@@ -313,7 +333,7 @@ async function requireNoFurtherUpload(replica: RecoveringReplica, contents: Cont
     // The question for a leader comes last, so that it also finds an idle leader that has come back during the wait.
     const isLastStep = overdueAt - clock.now() <= LEADER_WAIT_MS;
     await (isLastStep ? requireNoLeader(replica, contents) : replica.pause(RETRY_MS));
-    await waitOutObjections(replica, contents);
+    await waitOutObjections(replica, contents, request);
     const [facts] = replica.currentFacts();
     if ((facts.uploads?.arrivedAt ?? -Infinity) > startedAt + LATE_UPLOAD_MS) throw refusal("it still uploads backups");
     // The replica forgets the uploads whenever it hears of a leader. That must not shorten the wait.

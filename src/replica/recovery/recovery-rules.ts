@@ -1,16 +1,18 @@
 /** Decides whether a replica obeys the operator's commands `bootstrap` and `recover`, as pure functions. */
 import { mayVote } from "../../autopilot/decide.ts";
 import { type ClusterView, isSameCluster, type Report } from "../../autopilot/report.ts";
-import { type Contents, newestUpload } from "../../backup/catalog.ts";
+import { type Contents, isEmpty, newestUpload } from "../../backup/catalog.ts";
 import { hasOtherToken, OTHER_TOKEN } from "../../backup/ownership.ts";
 import { badConfig, type Outcome, StoreError } from "../../base/errors.ts";
+import { isSameAddress } from "../../transport/address.ts";
 import { objectionTo } from "../bootstrap-rules.ts";
 import { ownReport, quorumLoss, type ReplicaFacts } from "../facts.ts";
 import { type RecoverySources, type Source, supersedes } from "../generations/generations.ts";
-import { isInLog } from "../generations/uploads.ts";
+import { isInLog, mayHaveLeader } from "../generations/uploads.ts";
 import { objectionOfTarget } from "../reasons.ts";
 import { failsToElect, isLeader, type Search } from "../search.ts";
 import { isResting } from "../state.ts";
+import type { RecoveryRequest } from "../status.ts";
 
 export const HAS_QUORUM = "the cluster has a quorum";
 export const NEW_LEADER = "the leader has changed: try again";
@@ -62,11 +64,15 @@ export interface Objection {
 const objection = (why: string): Objection => ({ kind: "other", why });
 export const isObjection = (result: RecoverySources | Objection): result is Objection => "why" in result;
 
-/** The copies of the data from which `recover` can choose, or else why the replica must not recover now. */
+/**
+ * The copies of the data from which `recover` can choose, or else why the replica must not recover now. The addresses in
+ * `request.gone` must be complete URLs.
+ */
 export function recoverySourcesOf(
   facts: ReplicaFacts,
   search: Search,
   contents: Contents | undefined,
+  request: RecoveryRequest,
 ): RecoverySources | Objection {
   const { config, state, cluster, reports, discovery } = facts;
   const own = ownReport(facts);
@@ -93,6 +99,8 @@ export function recoverySourcesOf(
   if (byMember !== undefined) return objection(byMember);
   if (state.kind === "rejoining")
     return objection(`generation ${state.cluster.generation} has begun: recover on one of its members`);
+  const bySilence = objectionOfSilence(facts, contents, request);
+  if (bySilence !== undefined) return objection(bySilence);
   const clusters = [cluster, ...related.map((report) => report.cluster)].flatMap((each) => each ?? []);
   return {
     id,
@@ -101,6 +109,34 @@ export function recoverySourcesOf(
     generation: Math.max(0, ...clusters.map((each) => each.generation)),
     revision: Math.max(0, ...clusters.map((each) => each.recoveryRevision)),
   };
+}
+
+/**
+ * Why an old quorum may serve where this replica does not see it. The last known voters do not tell: the cluster may have
+ * swapped them all while the backup target was down. So each address of `peers` and `discovery` counts.
+ */
+export function objectionOfSilence(
+  facts: Pick<ReplicaFacts, "config" | "discovery" | "responding" | "views" | "isSuperseded">,
+  contents: Contents | undefined,
+  { gone = [], to, dryRun, lockDelayMs, isForwarded }: RecoveryRequest,
+): string | undefined {
+  const { config, discovery, responding, views, isSuperseded } = facts;
+  if (contents !== undefined && !mayHaveLeader(contents)) return undefined;
+  if (!isSuperseded && views.some(({ position }) => position?.isSealed)) return undefined;
+  // The replica that has forwarded the call has just checked this.
+  if (isForwarded === true && to === undefined) return undefined;
+  // Its last result may be from the start of this process.
+  if (discovery?.failure !== undefined) return `discovery has failed: ${discovery.failure}`;
+  const isAt = (url: string, urls: readonly string[]): boolean => urls.some((each) => isSameAddress(each, url));
+  const addresses = [...new Set([...config.seeds, ...(discovery?.value ?? [])])].sort();
+  const silent = addresses.filter((url) => !responding.has(url) && !isAt(url, [config.peerUrl!]));
+  const unnamed = silent.filter((url) => !isAt(url, gone));
+  if (unnamed.length === 0) return undefined;
+  // Whoever pastes the command must not turn a dry run into a recovery. With `--to`, the command asks first.
+  const words = to !== undefined ? ["--to", to] : dryRun === true ? ["--dry-run"] : [];
+  if (lockDelayMs) words.push("--lock-delay", `${lockDelayMs}ms`);
+  const command = config.advice.recoverWith([...words, "--gone", silent.join()], !contents || isEmpty(contents));
+  return `no replica responds at ${unnamed.join(", ")}, so the cluster may still serve there. Start these replicas, also with empty directories, or repair the network. If they will never run again with their data, ${command}. If they do run, two clusters may serve: a lock can then have two holders, and the old cluster's writes are lost`;
 }
 
 /**

@@ -45,6 +45,8 @@ export interface TargetRequest {
   readonly ageMs: number;
   /** The options of `recover`. Undefined if the sender only asks whether a leader is alive. */
   readonly options?: Pick<RecoveryRequest, "to" | "dryRun" | "lockDelayMs"> | undefined;
+  /** It is beside `options`, because a replica of release 0.1.0 needs no such list, and rejects unknown options. */
+  readonly gone?: RecoveryRequest["gone"];
 }
 
 /** What a replica saw when it last read the request in the backup target. */

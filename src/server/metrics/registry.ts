@@ -197,6 +197,8 @@ const CURRENT: Table<Exclude<keyof Stats, keyof Sample | keyof Trends>> = {
   lastUploadAt: statOnly(({ backups }) => backups?.history?.lastUploadAt ?? 0),
   oldestBackupAt: statOnly(({ backups }) => backups?.history?.oldestAt ?? 0),
   backupsGaplessSince: statOnly(({ backups }) => backups?.history?.gaplessSince ?? 0),
+  lostGeneration: statOnly(({ backups }) => backups?.history?.lost?.generation ?? 0),
+  lostRevision: statOnly(({ backups }) => backups?.history?.lost?.revision ?? 0),
   backupFailures: gauge(
     "quorate_backup_failures",
     "how many automatic backups in a row have failed on this member, while it leads",

@@ -30,17 +30,25 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   expect([code, stderr]).toEqual([2, expect.stringMatching(/\(give the peer address of a running replica\)\n$/)]);
   const empty = await open("b", "empty");
   await expect.poll(() => a!.isReady, { timeout: 60_000 }).toBe(false);
-  const dryRun = await recover(1, "--dry-run");
+  const gone = ["--gone", peers[2]!.peerUrl];
+  expect(await recover(1, "--dry-run")).toMatchObject({
+    code: 128,
+    stderr: expect.stringContaining(` recover ${peers[1]!.peerUrl} --dry-run ${gone.join(" ")}\``),
+  });
+  expect(await recover(1, "--gone", "")).toMatchObject({ code: 128, stderr: expect.stringContaining("empty") });
+  const dryRun = await recover(1, "--dry-run", ...gone);
   expect(dryRun.stderr).toMatch(/^First run the old replicas again on their disks.*Recover only if/);
   const env = { KUBERNETES_SERVICE_HOST: "10.96.0.1" };
   const inPod = (...args: string[]) => quorate(args, { env });
-  expect((await inPod("recover", `127.0.0.1:${port + 1}`, "--dry-run")).stderr).toMatch(/StatefulSet.*Recover only if/);
+  expect((await inPod("recover", `127.0.0.1:${port + 1}`, "--dry-run", ...gone)).stderr).toMatch(
+    /StatefulSet.*Recover only if/,
+  );
   expect((await inPod("get", "key", "--endpoints", `127.0.0.1:${port + 2}`)).stderr).toMatch(/StatefulSet.*recover/);
   expect(dryRun.stdout).toMatch(
     /^source: replica a, at revision 2, \d+ s old\nmay be lost: writes that had not reached a\nNothing was changed\n$/,
   );
   expect(a!.isReady).toBe(false);
-  const result = JSON.parse((await recover(1, "--lock-delay", "1s", "-w", "json")).stdout);
+  const result = JSON.parse((await recover(1, ...gone, "--lock-delay", "1s", "-w", "json")).stdout);
   expect(result).toMatchObject({ source: { kind: "replica", name: "a" }, generation: 2 });
   await empty.ready();
   const { kvs, header } = await empty.client().get("key");

@@ -482,7 +482,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   pilot(
     "recovers-without-asking",
     "a call at a replica does not ask for a leader",
-    { in: "requireSilence", find: "!hasAskedLeader", replace: "false" },
+    { in: "requireSilence", find: "!request.hasAskedLeader", replace: "false" },
     "although it is idle",
     "requests",
   ),

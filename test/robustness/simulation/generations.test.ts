@@ -628,7 +628,7 @@ describe("recover", () => {
     for (const host of rig.replicas.voters) rig.wipe(host);
     const heal = partition(rig, [sides[0]], [sides[1]]);
     await rig.world.runFor(8_000);
-    const calls = sides.map((host) => rig.replicas.get(host).autopilot.recover({}));
+    const calls = sides.map((host) => rig.replicas.get(host).autopilot.recover({ gone: sides }));
     const results = await rig.world.settle(Promise.allSettled(calls));
     expect(results.map(({ status }) => status).sort()).toEqual(["fulfilled", "rejected"]);
     heal();
@@ -658,14 +658,14 @@ describe("recover", () => {
       // Otherwise its leader would answer the question in the target.
       for (const host of THREE) rig.replicas.withoutTarget.add(host);
       await rig.start(NEW);
-      await recover(rig, "x");
+      await recover(rig, "x", { lockDelayMs: 0, gone: THREE });
       if (how !== "meets it") rig.replicas.withoutTarget.clear();
       await backedUp(rig, "x", "new");
       if (how === "meets it") await rig.put("a", "old");
       else {
         await rig.world.runFor(6_000);
         await expect(rig.put("a", "old")).rejects.toMatchObject({ outcome: "rejected" });
-        expect(rig.replicas.withRole("spare")).toEqual(THREE);
+        expect(THREE.filter((host) => rig.stateOf(host).isSuperseded)).toEqual(THREE);
       }
       heal();
       await rig.until(
@@ -796,7 +796,7 @@ describe("recover", () => {
     rig.replicas.withoutTarget.add("a");
     partition(rig, ["a"], ["x"]);
     await rig.start(["x"], { listenClientUrl: "ws://new:7400" });
-    await recover(rig, "x");
+    await recover(rig, "x", { lockDelayMs: 0, gone: ["a"] });
     const client = await world.settle(simulatedClient(world, "remote", ["ws://old:7400", "ws://new:7400"]));
     const heal = partition(rig, ["remote"], ["a"]);
     await world.settle(client.put("key", "new"));

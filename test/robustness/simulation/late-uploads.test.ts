@@ -159,7 +159,7 @@ describe("a leader that loses its quorum", () => {
     const followers = FOUR.filter((host) => host !== leader && host !== spare);
     replicas.kill(leader);
     await world.runFor(3_000);
-    const recovery = replicas.get(spare).autopilot.recover({}).then(String, String);
+    const recovery = replicas.get(spare).autopilot.recover({ gone: followers }).then(String, String);
     await world.runFor(15_000);
     partition(rig, followers, [leader, spare]);
     await rig.start(followers);
@@ -268,7 +268,7 @@ describe("a leader that loses its quorum", () => {
     else if (what === "no marker") objects.clear();
     else {
       await rig.world.runFor(STEP_DOWN_MS);
-      await recover(rig);
+      await recover(rig, { gone: THREE });
     }
     for (const host of loss.followers) rig.replicas.kill(host);
     // The founder has died before its first backup, so the old leader keeps its data.

@@ -26,8 +26,8 @@ function send({ world }: Rig, options: Options = {}, host = "operator") {
   return recoverThroughTarget(process, world.backupTarget.through(process.clock), options);
 }
 const command = (rig: Rig, options?: Options) => rig.world.settle(send(rig, options), 120_000);
-const recoverOn = ({ world, replicas }: Rig, host: string) =>
-  world.settle(replicas.get(host).autopilot.recover({}), 60_000);
+const recoverOn = ({ world, replicas }: Rig, host: string, options: Options = {}) =>
+  world.settle(replicas.get(host).autopilot.recover(options), 60_000);
 
 /** A cluster whose value "1" is in the target. */
 async function backedUp(seed: number, hosts: readonly string[]): Promise<Rig> {
@@ -118,7 +118,7 @@ describe("a request in the target", () => {
     rig.replicas.withoutTarget.clear();
     partition(rig, [survivor], ["x", "y"]);
     await rig.start(["x", "y"]);
-    expect(await command(rig)).toMatchObject({ source: { kind: "replica", name: survivor } });
+    expect(await command(rig, { gone: ["x", "y"] })).toMatchObject({ source: { kind: "replica", name: survivor } });
     expect(await rig.get(survivor)).toBe("2");
   });
 
@@ -397,14 +397,16 @@ describe("a cluster that a replica does not reach", () => {
 
     test.each([{}, { to: "2" }])("although it is idle (%j)", async (options) => {
       const rig = await idle();
-      await expect(rig.world.settle(recover(rig, options), 60_000)).rejects.toThrow("the cluster has a quorum");
+      await expect(rig.world.settle(recover(rig, { ...options, gone: ["a"] }), 60_000)).rejects.toThrow(
+        "the cluster has a quorum",
+      );
       expect(generationsOf(rig)).toBe(1);
     });
 
     test("which fails if the target takes no question", async () => {
       const rig = await idle();
       rig.world.backupTarget.fault = "full";
-      await expect(rig.world.settle(recover(rig, { dryRun: true }), 60_000)).rejects.toMatchObject({
+      await expect(rig.world.settle(recover(rig, { dryRun: true, gone: ["a"] }), 60_000)).rejects.toMatchObject({
         code: "UNAVAILABLE",
       });
     });
@@ -420,7 +422,7 @@ describe("a cluster that a replica does not reach", () => {
     );
     await rig.world.runFor(15_000);
     rig.world.backupTarget.objects.clear();
-    await expect(recoverOn(rig, cutOff)).rejects.toThrow("the cluster has a quorum");
+    await expect(recoverOn(rig, cutOff, { gone: THREE })).rejects.toThrow("the cluster has a quorum");
   });
   test.each([0, 30_000])("is alive while its uploads arrive: no advice, and no recovery after %i ms", async (ms) => {
     const rig = await backedUp(20, ["a"]);
@@ -507,7 +509,7 @@ describe("a cluster that a replica does not reach", () => {
       partition(rig, [cutOff], [leader, other]);
       await rig.until(() => backupsOf(rig)[0]!.revision >= revision, intervalMs);
       await rig.put(leader, "after");
-      const recovery = rig.replicas.get(cutOff).autopilot.recover({});
+      const recovery = rig.replicas.get(cutOff).autopilot.recover({ gone: THREE });
       await expect(rig.world.settle(recovery, 2 * intervalMs)).rejects.toThrow("it still uploads backups");
     });
 

@@ -25,7 +25,7 @@ async function recoverElsewhere(rig: Rig): Promise<() => void> {
   for (const host of FIVE) rig.replicas.withoutTarget.add(host);
   const heal = partition(rig, FIVE, ["x"]);
   await rig.start(["x"]);
-  await rig.world.settle(rig.replicas.get("x").autopilot.recover({ lockDelayMs: 0 }), 90_000);
+  await rig.world.settle(rig.replicas.get("x").autopilot.recover({ lockDelayMs: 0, gone: FIVE }), 90_000);
   await rig.put("x", "new");
   return heal;
 }
@@ -69,9 +69,10 @@ describe("the client of a replica that knows that it is superseded", () => {
     const next = watch.next();
     next.catch(() => {});
     const heal = await recoverElsewhere(rig);
-    // Only a replica without a leader's plan reads the target.
-    const reconnect = partition(rig, [host], role === "voter" ? [] : FIVE);
+    // Only a replica without a leader's plan reads the target. And a member that reaches its quorum would seal the cluster.
+    const reconnect = partition(rig, [host], FIVE);
     await letKnow(rig, host);
+    await rig.until(() => rig.stateOf(host).role === "spare", 30_000);
     reconnect();
     await world.runFor(10_000);
 
@@ -134,7 +135,13 @@ describe("the client of a replica that knows that it is superseded", () => {
 test("a member that learns that it is superseded ends its watches, its waiting locks and its writes in flight", async () => {
   const rig = await oldCluster();
   const { world, replicas } = rig;
-  const [leader, followers] = [replicas.leader!, followersOf(rig)];
+  const leader = replicas.leader!;
+  const followers = followersOf(rig);
+  // Without the leader's seal, the followers go on. So the cluster records another target, as during a deploy to a new URL.
+  const recordOtherTarget = () =>
+    replicas
+      .get(leader)
+      .autopilot.member!.raftHost.propose({ kind: "clusterTarget", targetId: 7 }, world.clock.now() + 1_000);
   const remote = await world.settle(simulatedClient(world, "remote", [clientUrlOf(leader)], undefined, false));
   const [held, own] = await world.settle(Promise.all([remote.lease.grant(600), remote.lease.grant(600)]));
   await world.settle(requestLock(remote, held.id));
@@ -149,6 +156,7 @@ test("a member that learns that it is superseded ends its watches, its waiting l
   const before = new Set(world.backupTarget.objects.keys());
   await recoverElsewhere(rig);
   removeNewBackups(rig, before);
+  await world.settle(recordOtherTarget());
 
   // So one write is always in flight.
   const writer = replicas.get(leader).router.client({ exactlyOnce: false });

@@ -75,6 +75,8 @@ const HEALTHY: Stats = {
   lastUploadAt: 0,
   oldestBackupAt: 0,
   backupsGaplessSince: 0,
+  lostGeneration: 0,
+  lostRevision: 0,
   clientCertificateExpiresAt: NOW + 300 * DAY_MS,
   peerCertificateExpiresAt: NOW + 300 * DAY_MS,
   lastBackupAt: 0,
@@ -209,6 +211,15 @@ const CASES: Readonly<Record<HealthCheckId, readonly [readonly MemberStats[], te
     "quorate certs init certs --hosts n1,n2,n3",
   ],
   BackupsFail: [with3({ backupFailures: 3 }), "the automatic backups of n3 keep failing", "quorate status"],
+  LostWrites: [
+    [
+      member(1, { now: { ...HEALTHY, lostGeneration: 1, lostRevision: 70 }, backupUrl: "s3://b/app?region=eu" }),
+      member(2),
+      member(3),
+    ],
+    "a recovery of the cluster lacks writes of the old cluster, which lost/g1-r70.snap in the backup target has",
+    'quorate snapshot restore "s3://b/app/lost/g1-r70.snap?region=eu" --data-dir lost-keys',
+  ],
   NoBackup: [
     with3({ lastBackupAt: NOW - 1.1 * DAY_MS }),
     "the cluster has had no backup for a day",
@@ -329,13 +340,20 @@ test.for(["ClusterDown", "NoLeader"] as const)("only in a pod, %s advises minRep
   expect(actionOf(false)).not.toContain("StatefulSet");
 });
 
+// After a restart without a quorum, no member has the autopilot's status.
+test.for([AUTOPILOT, undefined])("without a quorum, the advice names `recover` (%#)", (autopilot) => {
+  const lone = member(1, { autopilot, now: { ...HEALTHY, isLeaderless: 1 } });
+  const [issue] = checkHealth([lone, member(2, silent), member(3, silent)]);
+  expect(issue).toMatchObject({ id: "NoLeader", action: expect.stringContaining("`quorate recover`") });
+});
+
 test("the way that loses nothing comes before each advice to recover", () => {
   const actions = Object.values(HEALTH_CHECKS).flatMap(({ action, autopilotAction, note }) => [
     action,
     autopilotAction,
     note,
   ]);
-  const advising = actions.filter((text) => /recover|backup-and-restore/.test(text ?? ""));
+  const advising = actions.filter((text) => /recover/.test(text ?? ""));
   expect(advising).toHaveLength(3);
   for (const text of advising)
     expect(text).toMatch(/again on their disks, with the last good release.*(recover|restore)/);

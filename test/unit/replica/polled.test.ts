@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { sleep } from "../../../src/platform/clock.ts";
 import { discoveryOf, type Polled, peerUrlOf } from "../../../src/replica/polled.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
+import { given, WAITING } from "./examples.ts";
 
 async function called<A, T>(make: (world: Parameters<typeof discoveryOf>[0]) => Polled<A, T>, argument: A) {
   const world = new SimulatedWorld({ seed: 1 });
@@ -23,10 +24,12 @@ test.for([
   expect(peerUrlOf(address, "wss://self:7401")).toBe(url);
 });
 
-test("a replica dials 32 of the addresses that discovery returns", async () => {
+test("a replica dials 32 of the addresses that discovery returns, and all of them for `recover`", async () => {
   const found = Array.from({ length: 33 }, (_, i) => `web-${i}`);
   const { value } = await called((world) => discoveryOf(world, async () => found, "ws://self:1"), undefined);
-  expect(new Set(value).size).toBe(32);
+  const discovery = { hasEnded: true, value, failure: undefined };
+  const dialled = (isRecovering: boolean): number => given({ ...WAITING, discovery, isRecovering })[1].urls.size;
+  expect([dialled(false), dialled(true)]).toEqual([32, 33]);
 });
 
 test("a result that comes after the timeout counts, unless a later call has returned", async () => {

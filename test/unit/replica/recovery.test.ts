@@ -41,7 +41,7 @@ test.each<[string, Partial<Input>, string]>([
   ],
   ["there is no data", WAITING, "no replica has data, and there is no backup"],
 ])("recover is refused if %s", (_, changes, why) => {
-  expect(recoverySourcesOf(...given(changes), undefined)).toMatchObject({ why });
+  expect(recoverySourcesOf(...given(changes), undefined, {})).toMatchObject({ why });
 });
 
 test.each<[string, Partial<Input>, string]>([
@@ -49,7 +49,11 @@ test.each<[string, Partial<Input>, string]>([
   ["a spare recovers from the last voter's data", { ...SPARE, reports: [report("b", {}, leaderless)] }, "b"],
 ])("%s", (_, changes, name) => {
   const survivors = [{ position: POSITION, replica: { name } }];
-  expect(recoverySourcesOf(...given(changes), undefined)).toMatchObject({ id: CLUSTER.id, generation: 1, survivors });
+  expect(recoverySourcesOf(...given(changes), undefined, {})).toMatchObject({
+    id: CLUSTER.id,
+    generation: 1,
+    survivors,
+  });
 });
 
 test("a leader begins the minute anew in which the voters may fail to elect one", () => {

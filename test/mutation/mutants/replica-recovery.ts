@@ -1,0 +1,123 @@
+/** The evidence that `recover` needs, and the last work of a superseded member. */
+import { type Mutant, modelled, pilot } from "../mutant.ts";
+
+export const REPLICA_RECOVERY_MUTANTS: readonly Mutant[] = [
+  modelled(
+    "recovers-beside-silence",
+    "recover goes on although no replica responds at an address",
+    { in: "objectionOfSilence", find: "unnamed.length === 0", replace: "true" },
+    "gone",
+  ),
+  modelled(
+    "ignores-gone",
+    "recover refuses although `gone` names each silent address",
+    { in: "objectionOfSilence", find: "!isAt(url, gone)", replace: "true" },
+    "gone",
+  ),
+  modelled(
+    "evidence-after-seal",
+    "recover needs evidence after a clean stop",
+    { in: "objectionOfSilence", find: "!mayHaveLeader(contents)", replace: "false" },
+    "gone",
+  ),
+  modelled(
+    "trusts-stale-discovery",
+    "recover takes the last result of a discovery that fails for evidence",
+    { in: "objectionOfSilence", find: "discovery?.failure !== undefined", replace: "false" },
+    "gone",
+  ),
+  modelled(
+    "superseded-seal-is-evidence",
+    "the seal of a superseded generation lets recover replace the next one",
+    { in: "objectionOfSilence", find: "!isSuperseded &&", replace: "" },
+    "wrong-gone",
+  ),
+  modelled(
+    "superseded-seal-goes-on",
+    "a replica goes on by itself from the seal of a superseded member",
+    { in: "isSealedElsewhere", find: "markerTime !== 0", replace: "markerTime > SUPERSEDED" },
+    "wrong-gone",
+  ),
+  modelled(
+    "saves-nothing",
+    "a superseded member takes its later writes for kept",
+    { in: "lacksWritesOf", find: "own.index > kept.index", replace: "false" },
+    "wrong-gone",
+  ),
+  modelled(
+    "saves-kept-writes",
+    "the uncommitted end of the recovery's log counts as lost",
+    { in: "lacksWritesOf", find: "own.index > kept.index", replace: "true" },
+    "wrong-gone",
+  ),
+  pilot(
+    "recover-dials-some",
+    "recover dials only some of the discovered addresses",
+    { in: "nextSearch", find: "facts.isRecovering", replace: "false" },
+    "each of many",
+    "gone",
+  ),
+  pilot(
+    "own-alias-is-silent",
+    "an alias of the replica's own address counts as silent",
+    { in: "Links.responding", find: "isSelf || link?.received", replace: "link?.received" },
+    "own alias",
+    "gone",
+  ),
+  pilot(
+    "stale-listing",
+    "recover chooses from a cached listing",
+    { in: "Catalog.awaitFreshListing", find: "!(await this.#list(BACKUPS)).includes(name)", replace: "false" },
+    "waits for a listing",
+    "gone",
+  ),
+  pilot(
+    "superseded-does-not-seal",
+    "old followers go on after their leader has learned of the recovery",
+    { in: "Supersession.#seal", find: "facts.now >= this.#sealAt", replace: "false" },
+    "when their leader sees",
+    "lost-writes",
+  ),
+  pilot(
+    "seal-needs-leader-at-once",
+    "a superseded member without a leader gives up the seal",
+    { in: "Supersession.#seal", find: "quorumLoss(facts.member!, facts) !== undefined", replace: "true" },
+    "during an election",
+    "lost-writes",
+  ),
+  pilot(
+    "wrong-url-seals",
+    "one replica's wrong backup URL seals a healthy cluster",
+    { in: "MemberHost.delays", find: "own.machine.generation.targetId === targetIdOf(this.#world)", replace: "true" },
+    "has not recorded",
+    "lost-writes",
+  ),
+  pilot(
+    "all-save",
+    "each old member uploads the lost writes",
+    { in: "Supersession.#save", find: "uploader !== config.name", replace: "false" },
+    "by one member",
+    "lost-writes",
+  ),
+  pilot(
+    "no-takeover",
+    "the lost writes stay unsaved if the first member dies",
+    { in: "Supersession.#save", find: "clock.now() < this.#lackingSince + TAKEOVER_MS", replace: "true" },
+    "if the first one dies",
+    "lost-writes",
+  ),
+  pilot(
+    "retires-unsaved",
+    "a replica gives up its member before the lost writes are saved",
+    { in: "Supersession.update", find: "!(isChanging || isUnsaved)", replace: "!isChanging" },
+    "a little after the network",
+    "lost-writes",
+  ),
+  pilot(
+    "saves-for-ever",
+    "a target that fails keeps the old replicas from joining",
+    { in: "Supersession.update", find: "(isUploading ? UPLOAD_WAIT_MS : WAIT_MS)", replace: "Infinity" },
+    "delay no replica.*down",
+    "lost-writes",
+  ),
+];
