@@ -111,9 +111,10 @@ const TRANSIENT: ReadonlySet<string> = new Set(["UNAVAILABLE", "CONNECTION_LOST"
 const BACKOFF_RESET_MS = 2_000;
 /**
  * The member with the smaller id should dial. If it has not done so for about this long, it may not know the address,
- * and the other member dials.
+ * and the other member dials. A member that has lost its data knows no address, and listens only briefly for its old
+ * cluster (raft-host/bootstrap/second-cluster.ts).
  */
-const OVERDUE_MS = 3_000;
+const OVERDUE_MS = 500;
 /**
  * The same wait for a peer to which this member has had no connection since its start. It is shorter, because a
  * restarted member should soon reach all others.
@@ -471,7 +472,7 @@ export class PeerMesh {
     const { random, self } = this.#options;
     const maxMs = peer.wasRejected ? REJECTED_BACKOFF_MAX_MS : BACKOFF_MAX_MS;
     const most = exponentialBackoff(BACKOFF_MIN_MS, peer.failures, maxMs);
-    const wait = self.id < peer.id ? most : OVERDUE_MS;
+    const wait = self.id < peer.id ? most : Math.max(most, OVERDUE_MS);
     // Both sides lose a connection at the same time. They must not dial at the same time too, so add jitter.
     this.#scheduleDial(peer, withJitter(wait, random.next()));
   }

@@ -2,7 +2,7 @@
  * Split-brain protection for a cluster that has grown from one member. If that member loses its data, it knows no peer
  * to check with, and bootstraps a second cluster: then one lock can have two holders. But the members of its old
  * cluster still dial its address. So a lone member stops when a peer with data dials it for another cluster, and has
- * proved that it knows the secret.
+ * proved that it knows the secret. An empty one listens for such a peer before it serves.
  */
 
 import { StoreError } from "../../base/errors.ts";
@@ -19,6 +19,8 @@ import type { Peer } from "../../transport/handshake.ts";
 const MARKER = "second-cluster";
 /** Long enough for a peer to dial each of two addresses. */
 const LISTEN_MS = 10_000;
+/** Peers redial a lost member within a second. Each first start waits this long, so it is short. */
+const EMPTY_LISTEN_MS = 1_600;
 
 export interface SecondClusterOptions {
   readonly name: string;
@@ -31,6 +33,7 @@ export interface SecondClusterOptions {
     readonly machine: StateMachine;
     readonly isRunning: boolean;
     readonly stopped: Promise<unknown>;
+    linearizable(deadline: number): Promise<void>;
     fail(reason: unknown): void;
   };
 }
@@ -67,19 +70,34 @@ export class SecondClusterGuard {
   }
 
   /**
-   * Call this before the member serves clients. A service manager restarts a member that has stopped, and each start
-   * would serve clients until the next dial. So such a start first listens for a while.
+   * Call this before the only voter serves clients. `mayReplaceLostMember`: the peers of a lost member may dial this
+   * one's address, and no autopilot has looked for them.
    */
-  async listenIfStoppedBefore(): Promise<void> {
-    const { clock, disk, log, raftHost } = this.#options;
-    if (!(await disk.exists(MARKER))) return;
-    log.warn(
-      { waitMs: LISTEN_MS },
-      "another cluster has connected to this member before: waiting to see if it connects again",
-    );
-    await Promise.race([sleep(clock, LISTEN_MS), raftHost.stopped]);
+  async listenFirst(mayReplaceLostMember: boolean): Promise<void> {
+    const { disk, log, raftHost } = this.#options;
+    // A service manager restarts a member that has stopped, and each start would serve clients until the next dial.
+    if (await disk.exists(MARKER)) {
+      log.warn(
+        { waitMs: LISTEN_MS },
+        "another cluster has connected to this member before: waiting to see if it connects again",
+      );
+      await this.#listen(LISTEN_MS);
+      if (raftHost.isRunning) await disk.remove(MARKER);
+    } else if (mayReplaceLostMember && (await this.#isEmpty())) await this.#listen(EMPTY_LISTEN_MS);
+  }
+
+  /** A new directory would not do, because the process may die while it listens. */
+  async #isEmpty(): Promise<boolean> {
+    const { clock, raftHost } = this.#options;
+    // After a crash, only the log may have the writes.
+    if (raftHost.machine.revision === 1) await raftHost.linearizable(clock.now() + EMPTY_LISTEN_MS).catch(() => {});
+    return raftHost.machine.revision === 1;
+  }
+
+  async #listen(ms: number): Promise<void> {
+    const { clock, raftHost } = this.#options;
+    await Promise.race([sleep(clock, ms), raftHost.stopped]);
     if (this.#isStopping) await raftHost.stopped;
-    else if (raftHost.isRunning) await disk.remove(MARKER);
   }
 }
 

@@ -9,6 +9,8 @@ import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 const STOPS = /^n1 (stopped|did not open): CLUSTER_MISMATCH .*second cluster.*quorate member replace n1/;
 
+const PUT = { kind: "put", key: Uint8Array.of(1), value: Uint8Array.of(1) } as const;
+
 class Grown extends ScriptedCluster {
   constructor(seed: number, secret?: string) {
     super(seed, { nodes: 1, server: { secret } });
@@ -43,11 +45,35 @@ class Grown extends ScriptedCluster {
   }
 }
 
-test.each([undefined, "secret"])("with an empty disk, it stops when its cluster dials it (%s)", async (secret) => {
-  const story = await new Grown(1, secret).ready();
-  await story.growAndKill();
-  story.world.host("n1").replaceDisk();
-  expect(await story.stops()).toMatch(STOPS);
+test.each([undefined, "secret"])("with an empty disk, it stops before it serves (%s)", async (secret) => {
+  // The member with the larger id dials less often, and the seeds give both orders.
+  const orders = new Set<boolean>();
+  for (let seed = 1; seed <= 4; seed++) {
+    const story = await new Grown(seed, secret).ready();
+    const first = story.cluster.server("n1")!.id;
+    await story.growAndKill();
+    orders.add(first < story.cluster.server(story.cluster.names[1]!)!.id);
+    for (let attempt = 0; attempt < 8; attempt++) {
+      story.world.host("n1").replaceDisk();
+      await story.world.runFor(450 * attempt);
+      const error = await story.stops();
+      expect(error).toMatch(STOPS);
+      expect(error).toMatch(/^n1 did not open/);
+    }
+  }
+  expect(orders.size).toBe(2);
+});
+
+test("a first start takes under two seconds, and listens again if the process dies meanwhile", async () => {
+  const story = new Grown(7);
+  const { cluster, world } = story;
+  await world.runFor(1_000);
+  cluster.kill("n1", "process");
+  cluster.start("n1");
+  const startedAt = story.now;
+  await story.ready();
+  expect(story.now - startedAt).toBeGreaterThan(1_500);
+  expect(story.now - startedAt).toBeLessThan(2_000);
 });
 
 test("with a copy of its data from before the cluster grew, it stops too", async () => {
@@ -68,7 +94,8 @@ test("when it is restarted, it serves no client until nobody dials it any more",
   cluster.kill(cluster.names[1]!, "process");
   cluster.start("n1");
   expect(await world.until(() => cluster.server("n1") !== undefined, 20_000)).toBe(true);
-  // The next start does not wait.
+  // The next start does not wait, once the member has data.
+  await story.settle(cluster.server("n1")!.handle(PUT, { timeoutMs: 5_000 }));
   cluster.kill("n1", "process");
   cluster.start("n1");
   expect(await world.until(() => cluster.server("n1") !== undefined, 1_000)).toBe(true);
