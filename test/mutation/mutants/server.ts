@@ -29,6 +29,58 @@ const WATCHES_SNAPSHOT = sim(10, {
 });
 
 export const SERVER_MUTANTS: readonly Mutant[] = [
+  recovered(
+    "one-key-skips-delay",
+    "a lock that is one key does not wait",
+    { in: "isLockPut", find: "existence.includes(false)", replace: "false" },
+    "each lock waits for its own TTL",
+  ),
+  recovered(
+    "ttl-put-waits",
+    "on etcd's API, a put with a `ttl` waits like a lock",
+    { in: "isLockPut", find: "!isDedicated(lease, dedicatedPrefix(key))", replace: "true" },
+    "each lock waits for its own TTL",
+  ),
+  recovered(
+    "short-waits-for-long",
+    "a short TTL waits behind a long one",
+    { in: "HeldRequests.#releaseSome", find: 'this.#order === "in order"', replace: "true" },
+    "each lock waits for its own TTL",
+  ),
+  recovered(
+    "unknown-lease-skips-delay",
+    "a follower grants a lock whose TTL it does not know",
+    { in: "LockDelay.#locksOf", find: "!this.#caughtUp.has(request)", replace: "false" },
+    "lacks a new lease",
+  ),
+  recovered(
+    "restart-repeats-delay",
+    "each restart begins the lock delay again",
+    { in: "LockDelay.#scheduleCheckpoint", find: "this.#expirer.checkpoint(timer)", replace: "void 0" },
+    "do not begin the delay again",
+  ),
+  recovered(
+    "lost-lease-waits",
+    "a lost lease waits for a lock, and is not told",
+    { in: "LockDelay.hold", find: "lost !== undefined", replace: "false" },
+    "an old lock expires",
+  ),
+  recovered(
+    "extends-old-queue-key",
+    "failed keep-alives keep a place in a queue for ever",
+    {
+      in: "PrimaryLessorService.#extendable",
+      find: "hasOnePlainKey(lease, store.keys)",
+      replace: "lease.keyCount === 1",
+    },
+    "an old lock expires",
+  ),
+  recovered(
+    "heartbeat-extends-nothing",
+    "a holder that ignores a failed keep-alive loses its key",
+    { in: "PrimaryLessorService.#extendable", find: "hasOnePlainKey(lease, store.keys)", replace: "false" },
+    "extends a lease with one plain key",
+  ),
   {
     id: "token-key-without-secret",
     what: "the stored key alone signs tokens, so a reader of backups is root",

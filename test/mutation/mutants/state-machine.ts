@@ -1,6 +1,18 @@
 import { generation, handover, LEASES_QUIET, type Mutant, ONCE, pilot, recovered, recoveries, sim } from "../mutant.ts";
 
 export const STATE_MACHINE_MUTANTS: readonly Mutant[] = [
+  recovered(
+    "revokes-old-locks",
+    "a recovery frees a lock whose holder is at work",
+    { in: "recoverLeases", find: "hasLock && !delaysByTtl", replace: "hasLock" },
+    "an old lock expires",
+  ),
+  recovered(
+    "going-back-revives-keys",
+    "a released key comes back on a lease that lasts",
+    { in: "recoverLeases", find: "if (isRenewable) yield* revoke(id);", replace: "" },
+    "keeps its present keys",
+  ),
   {
     id: "s-checkpoint-has-later-lease",
     what: "a checkpoint has the lease that a key got after the last flush",

@@ -1,5 +1,5 @@
 import type { Edit } from "../../support/mutate.ts";
-import { DIALLED_ADDRESS, type Mutant, PLAIN, reads, sim, standby } from "../mutant.ts";
+import { DIALLED_ADDRESS, type Mutant, PLAIN, pilot, reads, sim, standby } from "../mutant.ts";
 
 const sharedWindow = (id: string, what: string, edit: Edit, name: string): Mutant => ({
   id: `e-${id}`,
@@ -10,6 +10,13 @@ const sharedWindow = (id: string, what: string, edit: Edit, name: string): Mutan
 const KV_LOSSY = sim(10, { ...PLAIN, faults: ["loss", "duplication", "reordering", "slow links", "kill"] });
 
 export const TRANSPORT_MUTANTS: readonly Mutant[] = [
+  pilot(
+    "redials-late",
+    "the peers dial an empty first member only after it has begun to serve",
+    { in: "PeerMesh.#scheduleRetry", find: "Math.max(most, OVERDUE_MS)", replace: "3_000" },
+    "stops before it serves",
+    "second-cluster",
+  ),
   {
     id: "t-repeated-frames",
     what: "frames between members that the network duplicates are delivered twice",
