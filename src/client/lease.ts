@@ -142,7 +142,7 @@ export class Leases {
 
   /**
    * Renews a lease once, which restores its full TTL. Throws `LEASE_NOT_FOUND` if the lease has expired, was revoked, or
-   * is from before a recovery of the cluster.
+   * is from before a recovery or a restore of the cluster.
    */
   async keepAliveOnce(id: LeaseId, options: RequestOptions = {}): Promise<LeaseKeepAliveResponse> {
     check(CALL_OPTIONS, options);
