@@ -23,7 +23,6 @@ type Recover = (request: RecoveryRequest, signal: AbortSignal) => Promise<Recove
 
 const USERS_GO_BACK = "Users, passwords and whether authentication is on go back too";
 const AWAITS_UPLOAD = "If it has seen a new backup, it also waits until the next one is overdue";
-const STOP_ETCD_CLIENTS = "Stop programs that use etcd's clients first, and start them afterwards";
 
 export function registerRecover(program: QuorateCommand): void {
   program
@@ -132,7 +131,7 @@ async function untilInterrupted(recover: Recover, request: RecoveryRequest): Pro
 /** Returns only if the user agrees. */
 async function confirm(plan: readonly string[]): Promise<void> {
   const { createInterface } = await import("node:readline");
-  process.stderr.write(`${[...plan, STOP_ETCD_CLIENTS].join("\n")}\n`);
+  process.stderr.write(`${plan.join("\n")}\n`);
   const lines = createInterface({ input: process.stdin, output: process.stderr });
   const answer = await new Promise<string>((resolve) => {
     lines.once("close", () => resolve(""));

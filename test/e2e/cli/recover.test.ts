@@ -190,7 +190,7 @@ test.runIf(spawnSync("script", ["--version"]).stdout?.includes("util-linux"))(
       output += stripVTControlCharacters(String(data)).replaceAll("\r", "");
       if (output.includes("[y/N]")) break;
     }
-    const [shown] = /^Stop programs that use etcd's clients.*\n.*\[y\/N\]/m.exec(output) ?? [output];
+    const [shown] = /^.*\[y\/N\]/m.exec(output) ?? [output];
     expect(readFileSync("docs/operations/backup-and-restore.md", "utf8")).toContain(`go back too\n${shown} y\n`);
   },
 );
