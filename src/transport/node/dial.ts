@@ -1,7 +1,7 @@
 /** Opens a WebSocket to a member, and explains why that failed. */
 import { type IncomingMessage, STATUS_CODES } from "node:http";
 import { createConnection, type Socket, type TcpNetConnectOpts } from "node:net";
-import { WebSocket } from "ws";
+import { type ClientOptions, WebSocket } from "ws";
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import { pauseAwareTimeout } from "../../platform/clock.ts";
@@ -42,17 +42,14 @@ export async function dialWebSocket(
   const limits = new HandshakeLimits(handshakeBytes, fail);
   // `connectReading` cannot be used with TLS, where Node.js must decrypt the bytes first.
   const connect = secure ? tls?.connect : connectReading;
-  const connectAndCount = (to: TcpNetConnectOpts): Socket => {
-    const stream: Socket = connect!(to);
-    // From the start, because any number of HTTP responses with a status of 1xx may precede the upgrade.
-    limits.countBytes(stream);
-    return stream;
-  };
   const socket = new WebSocket(formatAddress(host, port, secure) + path, {
     ...webSocketOptions(maxFrameBytes),
     followRedirects: false,
     generateMask: zeroMask,
-    createConnection: (connect && connectAndCount) as typeof createConnection,
+    ...(secure && (tls?.optionsFor(host) as ClientOptions | undefined)),
+    createConnection: connect as typeof createConnection,
+    // Count from the start, because any number of HTTP responses with a status of 1xx may precede the upgrade.
+    finishRequest: (request) => void request.once("socket", (stream) => limits.countBytes(stream)).end(),
   });
   return new Promise((resolve, reject) => {
     // The deadline is for the whole attempt.

@@ -1,5 +1,6 @@
 import { type IncomingMessage, Agent as PlainAgent, get as plainGet } from "node:http";
-import { Agent as SecureAgent, get as secureGet } from "node:https";
+import { type RequestOptions, Agent as SecureAgent, get as secureGet } from "node:https";
+import { urlToHttpOptions } from "node:url";
 import { onceAborted } from "../../base/abort.ts";
 import { messageOf } from "../../base/errors.ts";
 import { pauseAwareTimeout } from "../../platform/clock.ts";
@@ -34,10 +35,9 @@ export async function get(url: string, { timeoutMs, signal, tls }: Http2DialOpti
 function send(url: URL, tls: Tls | undefined, signal: AbortSignal): Promise<IncomingMessage> {
   const isSecure = url.protocol === "https:";
   const agent = isSecure ? new SecureAgent({ lookup }) : new PlainAgent({ lookup });
-  if (isSecure && tls !== undefined)
-    agent.createConnection = ({ host, port }) => tls.connect({ host: String(host), port: Number(port) });
+  const secured = isSecure ? tls?.optionsFor(urlToHttpOptions(url).hostname!) : undefined;
   return new Promise((resolve, reject) => {
-    (isSecure ? secureGet : plainGet)(url, { agent, signal }, resolve)
+    (isSecure ? secureGet : plainGet)(url, { ...(secured as RequestOptions | undefined), agent, signal }, resolve)
       .on("error", reject)
       // Node.js emits no "response" for a 101. `textOf` rejects it, and closes the socket.
       .on("upgrade", resolve);

@@ -40,17 +40,27 @@ export class Tls {
       : new TlsAcceptor(rules, forMembers, this.#options.handshakeMs ?? HANDSHAKE_MS, http2);
   }
 
-  readonly connect = ({ host = "", port, ALPNProtocols }: ConnectionOptions): TLSSocket => {
-    const { context } = this.#options.dialling.current;
-    return connect({
-      ...(port === undefined ? {} : { port }),
-      ...(ALPNProtocols === undefined ? {} : { ALPNProtocols }),
-      host,
+  /**
+   * The options of a connection to `host`. Give them to each HTTPS request too, because an application may force its own agent
+   * on all requests, which then connects by itself. An agent keeps its sockets and TLS sessions apart by the PEM texts.
+   */
+  optionsFor(host: string): ConnectionOptions {
+    const { pem, context } = this.#options.dialling.current;
+    return {
+      ...pem,
       lookup,
       secureContext: context,
       rejectUnauthorized: this.#options.verifies !== false,
       // TLS allows no IP address as the server's name. Node.js still compares the address with the certificate.
       servername: isIP(host) === 0 ? host : "",
+    };
+  }
+
+  readonly connect = ({ host = "", port, ALPNProtocols }: ConnectionOptions): TLSSocket =>
+    connect({
+      ...(port === undefined ? {} : { port }),
+      ...(ALPNProtocols === undefined ? {} : { ALPNProtocols }),
+      host,
+      ...this.optionsFor(host),
     });
-  };
 }
