@@ -19,6 +19,7 @@ import {
 } from "../platform/log.ts";
 import { refuseEtcdDir } from "../platform/node/etcd-files.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
+import { requireRealTimers } from "../platform/node/real-time.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
 import type { Member } from "../protocol/key-value.ts";
 import {
@@ -144,6 +145,7 @@ export class Node implements AsyncDisposable {
         const { replica, router } = await simulated;
         return new Node(replica, router, hasAutopilot);
       }
+      requireRealTimers();
       checkAddresses(options);
       checkPath("dir", options.dir);
       refuseEtcdDir(options.dir);

@@ -15,6 +15,7 @@ import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
 import { now } from "../platform/node/real-time.ts";
 import { memoryLimit, processLimits } from "../platform/node/resources.ts";
+import { workerOptions } from "../platform/node/worker-options.ts";
 import { ChangeEmitter, type CloseOptions, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
 import type { Recovery, RecoveryRequest } from "../replica/status.ts";
 import { fromPlainError, PortChannels, type Send, type ToListener, toPlainError } from "../transport/port-channel.ts";
@@ -82,11 +83,17 @@ async function workerFile(): Promise<string> {
 }
 
 function startWorker(file: string, quorateMember: ThreadData): Worker {
-  // The worker does not inherit the application's flags, which may preload its code. Only a clone runs TypeScript.
+  // Only a clone runs TypeScript.
   const execArgv = file.endsWith(".ts") ? ["--require", join(dirname(file), "../../scripts/run-ts.cjs")] : [];
   const resourceLimits = { maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB };
   try {
-    return new Worker(file, { name: "quorate", execArgv, resourceLimits, workerData: { quorateMember } });
+    return new Worker(file, {
+      ...workerOptions(),
+      name: "quorate",
+      execArgv,
+      resourceLimits,
+      workerData: { quorateMember },
+    });
   } catch (cause) {
     throw badConfig(`thread: cannot start a worker thread: ${messageOf(cause)}`, cause);
   }

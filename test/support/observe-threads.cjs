@@ -1,11 +1,13 @@
 /**
- * Preloaded into every thread of a process, with NODE_OPTIONS. Appends to the file `$EVENTS` when a worker thread opens
+ * Preloaded with NODE_OPTIONS, and then into quorate's threads. Appends to the file `$EVENTS` when a worker thread opens
  * or closes a database, and when the process has run its last exit handler. It also lets the main thread crash a worker.
  * Once the file `$EVENTS.block` exists, a worker thread blocks for ever when it closes a database.
  * With `$FOREIGN_MESSAGES`, each worker first sends a message that is not quorate's, as it does under `node --watch`.
  */
 const { appendFileSync, existsSync } = require("node:fs");
 const { BroadcastChannel, isMainThread, parentPort, workerData } = require("node:worker_threads");
+
+require("./preload-in-threads.cjs")(__filename);
 
 const record = (event) => appendFileSync(process.env.EVENTS, `${event}\n`);
 

@@ -5,7 +5,7 @@
 import { uptime } from "node:os";
 import type { Timer } from "../clock.ts";
 import { NodeClock, NodeTimer } from "./clock.ts";
-import { now, setTimeout, wallNow } from "./real-time.ts";
+import { now, requireRealTimers, setTimeout, wallNow } from "./real-time.ts";
 
 /** Once the wall clock has gained this much on the monotonic one, the machine may have been suspended. */
 const GAP_MS = 1_000;
@@ -104,5 +104,6 @@ export class ClientClock extends NodeClock {
 }
 
 export function clientClock(): ClientClock {
+  requireRealTimers();
   return new ClientClock({ monotonic: now, wall: wallNow, uptime: () => uptime() * 1_000 });
 }

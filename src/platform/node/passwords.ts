@@ -8,6 +8,7 @@ import { Worker } from "node:worker_threads";
 import { badConfig, messageOf, StoreError } from "../../base/errors.ts";
 import { MAX_PENDING_HASHES, type Passwords } from "../passwords.ts";
 import { clearTimeout, setTimeout } from "./real-time.ts";
+import { workerOptions } from "./worker-options.ts";
 
 /** etcd's default. A hash takes about 50 ms. */
 const COST = 10;
@@ -77,7 +78,7 @@ function startBcrypt(): Worker {
       'passwords need the package "bcryptjs", which cannot be loaded (in a bundle: install it beside the bundle)';
     throw badConfig(`${what}: ${messageOf(cause)}`, cause);
   }
-  const started = new Worker(WORKER_SOURCE, { eval: true, workerData: { bcrypt } });
+  const started = new Worker(WORKER_SOURCE, { ...workerOptions(), eval: true, workerData: { bcrypt } });
   // Open members keep the process alive. The worker must not.
   started.unref();
   started.on("message", (result: unknown) => {

@@ -2,6 +2,12 @@ import { descriptors, KV_CRASH, type Mutant, pinned, REAL_SHORTAGE, SIMULATED_SH
 
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
+    id: "thread-runs-preloads",
+    what: "a thread runs the application's preloads again",
+    edits: [{ in: "inheritedOptions", find: 'PNP_FILE.test(value ?? "")', replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/platform/worker-options.test.ts", name: "a thread gets" },
+  },
+  {
     id: "s-sole-voter-before-tail",
     what: "a sole voter acknowledges a record that tail does not name yet",
     edits: [{ in: "Driver.#persist", find: "raft.conf.voters.length === 1", replace: "false" }],

@@ -10,6 +10,8 @@ const net = require("node:net");
 const os = require("node:os");
 const { isMainThread } = require("node:worker_threads");
 
+require("../../support/preload-in-threads.cjs")(__filename);
+
 const { REPLICA_NAME, REPLICA_ADDRESSES, REPLICA_REROUTE, REPLICA_BACKUP_MS, DATA_DIR, HOST } = process.env;
 os.hostname = () => REPLICA_NAME;
 const { lookup } = dns;

@@ -197,7 +197,6 @@ export class Platform {
       ...this.#backupEnv(),
       ZONE: zone,
       REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)),
-      // Worker threads read this too.
       NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
     };
     const child = spawn(process.execPath, [SERVICE], { env, stdio: ["ignore", "pipe", "pipe", "ipc"] });

@@ -1,0 +1,74 @@
+/** The built package in a process with the application's own flags, preloads, agents and mocks. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { pathToFileURL } from "node:url";
+import { expect, test } from "vitest";
+import { MAIN, quorate } from "../../support/cli.ts";
+import { temporaryDir } from "../../support/directory.ts";
+
+const PACKAGE = JSON.stringify(pathToFileURL(join(dirname(MAIN), "../index.mjs")));
+
+/** Runs a module as a one-line script, and returns what it prints. */
+async function script(source: string, flags: readonly string[] = [], env: Record<string, string> = {}) {
+  const program = ["--no-warnings", ...flags, "--input-type=module", "-e", source];
+  const { code, stdout, stderr } = await quorate([], { program, env });
+  expect({ code, stderr }).toEqual({ code: 0, stderr: "" });
+  return stdout;
+}
+
+test("our threads run no preload except Yarn's, and no flag breaks them", async () => {
+  const dir = temporaryDir();
+  const preload = (name: string): string => {
+    const record = `fs.appendFileSync(${JSON.stringify(join(dir, "runs"))}, "${name} ")`;
+    writeFileSync(join(dir, name), `const fs = require("node:fs"); ${record};`);
+    return join(dir, name);
+  };
+  const source = `import { Node } from ${PACKAGE};
+    for (const thread of [false, true]) {
+      const node = await Node.open({ thread });
+      console.log((await node.client().request({ kind: "userAdd", name: "ann", password: "secret" })).result.kind);
+      await node.close();
+    }`;
+  const variable = [".pnp.cjs", "variable.cjs"].map((name) => `--require ${JSON.stringify(preload(name))}`);
+  const NODE_OPTIONS = `${variable.join(" ")} --v8-pool-size=1 --max-old-space-size=512`;
+  expect(await script(source, ["--require", preload("flag.cjs")], { NODE_OPTIONS })).toBe("users\nusers\n");
+  expect(readFileSync(join(dir, "runs"), "utf8")).toBe(`.pnp.cjs variable.cjs flag.cjs ${".pnp.cjs ".repeat(3)}`);
+});
+
+test("a client keeps its option tls if the application forces its own agent on each request", async () => {
+  const dir = join(temporaryDir(), "certs");
+  expect((await quorate(["certs", "init", dir, "--hosts", "127.0.0.1"])).code).toBe(0);
+  const tls = (name: string): string =>
+    JSON.stringify({ certFile: `${dir}/${name}.crt`, keyFile: `${dir}/${name}.key`, trustedCaFile: `${dir}/ca.crt` });
+  // As the package global-agent does.
+  const source = `import https from "node:https";
+    const [{ request }, agent] = [https, new https.Agent()];
+    https.request = (options, ...more) => request({ ...options, agent }, ...more);
+    const { connect, Node } = await import(${PACKAGE});
+    const node = await Node.open({ listenClientUrl: "wss://127.0.0.1:0", tls: ${tls("127.0.0.1/member")} });
+    // The second client has no certificate, and must not resume the TLS session of the first.
+    for (const tls of [${tls("client/client")}, { trustedCaFile: ${JSON.stringify(`${dir}/ca.crt`)} }]) {
+      const client = await connect({ endpoints: node.clientUrl, tls });
+      console.log(await client.put("a", "1").then(() => "written", (error) => error.code));
+      await client.close();
+    }
+    await node.close();`;
+  expect(await script(source)).toBe("written\nTLS_FAILED\n");
+});
+
+test("after an import under node:test's mock timers, calls name them, and work once they are reset", async () => {
+  const source = `import { mock } from "node:test";
+    mock.timers.enable({ now: 0 });
+    const { connect, Node, withLock } = await import(${PACKAGE});
+    for (const open of [() => Node.open(), () => Node.open({ thread: true }), () => connect({ endpoints: "127.0.0.1:1" })]) {
+      console.log(await open().catch(({ code, message }) => code + " " + message.includes("mock.timers")));
+    }
+    mock.timers.reset();
+    for (const isMocked of [false, true]) {
+      if (isMocked) mock.timers.enable({ now: 0 });
+      const node = await Node.open();
+      console.log(await withLock(node.client(), "lock", async () => "locked"));
+      await node.close();
+    }`;
+  expect(await script(source)).toBe(`${"BAD_CONFIG true\n".repeat(3)}locked\nlocked\n`);
+});
