@@ -90,6 +90,8 @@ export interface ClientOptions extends CommonOptions, Pick<ConnectionOptions, "d
   readonly endpoints: readonly string[];
   /** Opens a channel to an endpoint. The client calls it lazily, when a call needs a connection. */
   readonly dial: Dial;
+  /** Default true: if no endpoint works, the client tries the client URLs from the member list. */
+  readonly followsClientUrls?: boolean;
 }
 
 /** The response of `client.status()`. */
@@ -661,6 +663,7 @@ export function openClient(
     | "random"
     | "holder"
     | "dial"
+    | "followsClientUrls"
     | "listener"
     | "limits"
     | "waitingLocks"

@@ -5,9 +5,8 @@ import { webRandom } from "../platform/browser/random.ts";
 import { dialWebSocket } from "../transport/browser/websocket.ts";
 import { connectChannel } from "../transport/client-channel.ts";
 import { endpointUrl } from "./addresses.ts";
-import { type Client, openClient } from "./client.ts";
+import { type Client, type ClientOptions, openClient } from "./client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions } from "./connection.ts";
-import type { ClientObserver } from "./events.ts";
 
 /** Options of `connect()`. */
 export type ConnectOptions = ConnectionOptions;
@@ -25,8 +24,11 @@ export function connect(options: ConnectOptions = {}): Promise<Client> {
   return connectWithObserver(options);
 }
 
-/** @internal Like `connect`, but also reports the client's events to `listener`. */
-export async function connectWithObserver(options: ConnectOptions, listener?: ClientObserver): Promise<Client> {
+/** @internal Like `connect`, with the settings that only the web UI needs. */
+export async function connectWithObserver(
+  options: ConnectOptions,
+  settings: Pick<ClientOptions, "listener" | "followsClientUrls"> = {},
+): Promise<Client> {
   check(OPTIONS, options, "", "BAD_CONFIG");
   const clock = new WebClock();
   const channel = channelOptions({
@@ -36,7 +38,7 @@ export async function connectWithObserver(options: ConnectOptions, listener?: Cl
   return openClient(options, {
     clock,
     random: webRandom,
-    listener,
+    ...settings,
     dial: async (endpoint, timeoutMs, signal) => {
       const connection = await dialWebSocket(clock, endpointUrl(endpoint), timeoutMs, signal);
       return connectChannel(connection, { ...channel, clock, timeoutMs, signal });

@@ -44,7 +44,12 @@ export function Changes() {
           defaultValue={prefix}
           onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
         />
-        <TimeField key={at === ""} text="since" samples={samples} choose={(to) => setAt(String(to + 1))} />
+        <TimeField
+          text="since"
+          revisions={revisions}
+          chosen={first && first - 1}
+          choose={(to) => setAt(to === undefined ? "" : String(to + 1))}
+        />
         {first !== undefined && (
           <button type="button" onClick={() => setAt("")}>
             Back to now
@@ -56,13 +61,19 @@ export function Changes() {
       {first === undefined ? (
         <LiveChanges key={prefix} prefix={prefix} samples={samples} />
       ) : (
-        <PastChanges prefix={prefix} first={first} samples={samples} go={(to) => setAt(String(to))} />
+        <PastChanges
+          key={`${first} ${prefix}`}
+          prefix={prefix}
+          first={first}
+          samples={samples}
+          go={(to) => setAt(String(to))}
+        />
       )}
     </>
   );
 }
 
-/** Reads the changes from a revision until now, or until there are more than `maxEvents`. */
+/** Reads the changes from a revision until now, or until a later revision follows the first `maxEvents` changes. */
 async function read(client: Client, prefix: string, startRevision: number, signal: AbortSignal, maxEvents = Infinity) {
   // Even without a quorum, the member still has the history.
   const watch = client.watch(prefix, { ...WATCH, startRevision, requireLeader: false, signal });
@@ -71,7 +82,8 @@ async function read(client: Client, prefix: string, startRevision: number, signa
   let events: readonly WatchEvent[] = [];
   for await (const batch of watch) {
     events = [...events, ...batch.events];
-    if (events.length > maxEvents || batch.revision >= revision) break;
+    const hasLater = events.length > maxEvents && events.at(-1)!.kv.modRevision > events[maxEvents - 1]!.kv.modRevision;
+    if (hasLater || batch.revision >= revision) break;
   }
   return events;
 }
@@ -237,7 +249,8 @@ function Rows({ rows, samples }: { readonly rows: readonly ChangeRow[]; readonly
               </span>
             </td>
             <td>
-              <a class="key" href={`#/keys/${toAddress(kv.key)}`}>
+              {/* A deleted key has its last value in the revision before. */}
+              <a class="key" href={`#/keys/${toAddress(kv.key)}?at=${kv.modRevision - Number(type === "delete")}`}>
                 {keyName(kv.key)}
               </a>
             </td>

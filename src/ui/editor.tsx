@@ -4,7 +4,7 @@ import type { StoredKeyValue } from "../client/kv.ts";
 import { SideBySide } from "./diff.tsx";
 import { findSyntaxError, type Gap, gapOf, isJson, onOneLine, prettyPrint } from "./json.ts";
 import { useSession } from "./session.tsx";
-import { readable, toAddress } from "./text.ts";
+import { fromAddress, readable, toAddress } from "./text.ts";
 
 /** Browsers lay out all lines of a text area at once. A longer text would freeze them for a while. */
 const MAX_EDITOR_CHARS = 131_072;
@@ -13,6 +13,8 @@ export interface ValueDraft {
   readonly text: string;
   /** The mod revision that the user saw when the edit began, or after the last conflict. 0 if the key did not exist. */
   readonly seen: number;
+  /** The key had a lease in a version that the user saw. */
+  readonly hadLease: boolean;
   /** The text when the edit began. */
   readonly before: string;
   /** How to put the JSON back on one line when saving. Undefined: save it as it is in the editor. */
@@ -24,17 +26,19 @@ export interface ValueDraft {
   readonly lineEnd: "\n" | "\r\n" | undefined;
 }
 
+export const isLeased = (kv: StoredKeyValue | undefined): boolean => (kv?.lease ?? 0n) !== 0n;
+
 export function draftOf(seen: StoredKeyValue | undefined): ValueDraft {
-  const revision = seen?.modRevision ?? 0;
+  const version = { seen: seen?.modRevision ?? 0, hadLease: isLeased(seen) };
   const text = seen === undefined ? "" : readable(seen.value);
   if (text === undefined || text.length > MAX_EDITOR_CHARS)
-    return { text: "", before: "", seen: revision, gap: undefined, lineEnd: undefined };
+    return { text: "", before: "", ...version, gap: undefined, lineEnd: undefined };
   const plain = text.replaceAll("\r\n", "\n");
   const lineEnd = text === plain ? "\n" : "\r\n";
   const gap = isJson(plain) ? gapOf(plain) : undefined;
   const before = gap === undefined ? plain : prettyPrint(plain);
   const fits = before.length <= MAX_EDITOR_CHARS && plain.replaceAll("\n", lineEnd) === text && !plain.includes("\r");
-  return { text: before, before, seen: revision, gap, lineEnd: fits ? lineEnd : undefined };
+  return { text: before, before, ...version, gap, lineEnd: fits ? lineEnd : undefined };
 }
 
 const writtenAs = ({ text, gap, lineEnd }: ValueDraft, isValid: boolean): string =>
@@ -42,9 +46,12 @@ const writtenAs = ({ text, gap, lineEnd }: ValueDraft, isValid: boolean): string
 
 /** Unsaved edits, by the address of their key. They survive navigation to another key or view, and a reload. */
 const drafts = new Map<string, ValueDraft>();
-const STORAGE_KEY = "drafts";
+const [STORAGE_KEY, AUTHOR_KEY] = ["drafts", "author"];
+/** The user who has written the drafts. It is "" before the first login. */
+let author = "";
 try {
   for (const [key, draft] of JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? "[]")) drafts.set(key, draft);
+  author = sessionStorage.getItem(AUTHOR_KEY) ?? "";
   sessionStorage.removeItem(STORAGE_KEY);
 } catch {
   // Session storage is unavailable.
@@ -55,6 +62,7 @@ addEventListener("beforeunload", (event) => {
 });
 addEventListener("pagehide", () => {
   try {
+    sessionStorage.setItem(AUTHOR_KEY, author);
     // Store an empty list too: the browser may restore this document later, and older drafts would then reappear.
     sessionStorage.setItem(STORAGE_KEY, JSON.stringify([...drafts]));
   } catch {
@@ -62,6 +70,17 @@ addEventListener("pagehide", () => {
   }
 });
 export const clearDrafts = (): void => drafts.clear();
+
+/**
+ * Discards the drafts of another user. Drafts from before authentication was enabled have no user, and stay if this user
+ * may write their keys.
+ */
+export function claimDrafts(user: string, mayWrite: (key: Uint8Array) => boolean): void {
+  for (const address of drafts.keys()) {
+    if (author === "" ? !mayWrite(fromAddress(address)) : author !== user) drafts.delete(address);
+  }
+  author = user;
+}
 
 /** The draft of a key, which is kept until it is saved or discarded. */
 export function useDraft(address: string): readonly [ValueDraft | undefined, (draft: ValueDraft | undefined) => void] {
@@ -77,13 +96,15 @@ export function useDraft(address: string): readonly [ValueDraft | undefined, (dr
 interface EditorProps {
   readonly draft: ValueDraft;
   readonly newest: StoredKeyValue | undefined;
+  /** The key is gone because its lease expired. A real etcd does not tell. */
+  readonly hasExpired: boolean;
   readonly isWriting: boolean;
   readonly change: (draft: ValueDraft | undefined) => void;
   readonly save: (seen: number, value: Uint8Array | string) => void;
 }
 
-export function Editor({ draft, newest, isWriting, change, save }: EditorProps) {
-  const { isStale } = useSession();
+export function Editor({ draft, newest, hasExpired, isWriting, change, save }: EditorProps) {
+  const { isStale, isMasked, isEtcd } = useSession();
   const { text, seen, before, lineEnd } = draft;
   const [needsConfirmation, setNeedsConfirmation] = useState(false);
   /** The content of the chosen file, if the value is edited as a file. */
@@ -97,12 +118,24 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
   const isBroken = wasValid && !isValid;
   const syntaxError = isBroken || (!isValid && /^\s*[[{]/.test(text)) ? findSyntaxError(text) : undefined;
   const cannotSave = hasConflict || isStale || (lineEnd === undefined && file === undefined);
+  const breaksFile = useMemo(() => file !== undefined && holdsJson(newest?.value) && !holdsJson(file), [file, newest]);
+  const breaksJson = file === undefined ? isBroken : breaksFile;
+  const losesLease = draft.hadLease && newest === undefined;
   const write = (isConfirmed: boolean): void => {
     if (cannotSave) return;
-    const breaks = !isConfirmed && (file === undefined ? isBroken : holdsJson(newest?.value) && !holdsJson(file));
-    setNeedsConfirmation(breaks);
-    if (!breaks) save(seen, file ?? writtenAs(draft, isValid));
+    const mustAsk = !isConfirmed && (breaksJson || losesLease);
+    setNeedsConfirmation(mustAsk);
+    if (!mustAsk) save(seen, file ?? writtenAs(draft, isValid));
   };
+  const keepMine = (): void => {
+    setNeedsConfirmation(false);
+    change({
+      ...draft,
+      seen: newest?.modRevision ?? 0,
+      hadLease: newest === undefined ? draft.hadLease : isLeased(newest),
+    });
+  };
+  if (isMasked) return <p class="muted">Your edit is hidden, like all values. Press h to continue it.</p>;
   return (
     <form onSubmit={(event) => event.preventDefault()}>
       {lineEnd === undefined ? (
@@ -138,12 +171,16 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
       {hasConflict && (
         <div class="banner" role="alert">
           <p>
-            {newest === undefined
-              ? "Conflict: another client deleted this key."
-              : "Conflict: another client changed this key."}
+            {newest !== undefined
+              ? "Conflict: another client changed this key."
+              : hasExpired
+                ? "Conflict: the lease of this key expired, so the key is gone."
+                : draft.hadLease && isEtcd
+                  ? "Conflict: the lease of this key expired, or another client deleted the key."
+                  : "Conflict: another client deleted this key."}
           </p>
           {lineEnd !== undefined && theirs?.lineEnd !== undefined && <SideBySide theirs={theirs.text} yours={text} />}
-          <button type="button" onClick={() => change({ ...draft, seen: newest?.modRevision ?? 0 })}>
+          <button type="button" onClick={keepMine}>
             Keep mine
           </button>
           <button type="button" onClick={() => change(file === undefined ? theirs : undefined)}>
@@ -161,9 +198,11 @@ export function Editor({ draft, newest, isWriting, change, save }: EditorProps) 
           }}
         />
       )}
-      {needsConfirmation && (isBroken || file !== undefined) && (
+      {needsConfirmation && !hasConflict && (breaksJson || losesLease) && (
         <p class="banner" role="alert">
-          The stored value is JSON. The new value is not valid JSON, so applications may fail to parse it.{" "}
+          {breaksJson &&
+            "The stored value is JSON. The new value is not valid JSON, so applications may fail to parse it. "}
+          {losesLease && "This key had a lease. If you save it now, it has none, and never expires. "}
           <button type="button" onClick={() => write(true)}>
             Save anyway
           </button>

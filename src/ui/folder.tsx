@@ -1,23 +1,12 @@
 /** The folder panel: deletes a folder's keys, and restores keys that were deleted after an earlier revision. */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { compareBytes, EMPTY } from "../base/bytes.ts";
-import type { Client } from "../client/client.ts";
-import type { StoredKeyValue } from "../client/kv.ts";
-import { compare, op } from "../client/txn.ts";
-import { following, prefixEnd } from "../protocol/range.ts";
+import { prefixEnd } from "../protocol/range.ts";
+import { isRunning } from "./deletions.ts";
+import { countKeys, findDeleted, restore, unleased } from "./folder-operations.ts";
 import { Title } from "./key.tsx";
 import { ErrorBanner, useFocus, useSession } from "./session.tsx";
-import { formatCount, NO_KEY, pluralize, toAddress } from "./text.ts";
+import { formatCount, pluralize, toAddress } from "./text.ts";
 
-/** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
-const MAX_TXN_KEYS = 100;
-const MAX_TXN_BYTES = 1 << 20;
-/** How many keys are counted or deleted at once. */
-const BATCH_KEYS = 1_000;
-/** A member rejects reads while more than 16 MiB of responses are in flight. Ten values of 1.5 MiB fit. */
-const READ_CONCURRENCY = 10;
-
-/** Leased keys are not restored, because without their lease they would never expire. */
 const ZERO_COUNTS = { scanned: 0, deleted: 0, leased: 0 };
 
 interface FolderProps {
@@ -26,103 +15,9 @@ interface FolderProps {
   readonly changed: (revision: number) => void;
 }
 
-interface FolderContext extends FolderProps {
-  readonly client: Client;
-  readonly signal: AbortSignal;
-}
-
-/** The keys after `startAfter`, up to and including `last`. Without these two, the whole folder. */
-interface KeySpan {
-  readonly after?: Uint8Array;
-  readonly last?: Uint8Array;
-  readonly revision?: number;
-}
-
-/** Reads the keys, without values, in batches. */
-async function* keyBatches(
-  { client, name, signal }: FolderContext,
-  limit: number,
-  { after = EMPTY, last, revision }: KeySpan = {},
-) {
-  for (let more = true; more; ) {
-    const page = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
-    const all = page.entries.map(({ key }) => key);
-    const keys = last === undefined ? all : all.filter((key) => compareBytes(key, last) <= 0);
-    if (keys.length > 0) yield { after, keys };
-    after = keys.at(-1) ?? after;
-    more = page.more && keys.length === all.length;
-  }
-}
-
-/** Reads the keys that a range had, and finds those that no longer exist. */
-async function* findDeleted(work: FolderContext, part: KeySpan) {
-  const find = (key: Uint8Array) => op.get(key, { countOnly: true });
-  for await (const { keys } of keyBatches(work, MAX_TXN_KEYS, part)) {
-    const finds = work.client.txn({ signal: work.signal }).then(...keys.map(find));
-    const { results } = await finds.commit();
-    yield { scanned: keys.length, deleted: keys.filter((_, i) => results[i]?.count === 0) };
-  }
-}
-
-/** The keys that had no lease. */
-async function unleased(
-  { client, signal }: FolderContext,
-  keys: readonly Uint8Array[],
-  revision?: number,
-  keysOnly = false,
-) {
-  const found: StoredKeyValue[] = [];
-  for (let i = 0; i < keys.length; i += READ_CONCURRENCY) {
-    const gets = keys.slice(i, i + READ_CONCURRENCY).map((key) => client.get(key, { revision, keysOnly, signal }));
-    for (const { kvs } of await Promise.all(gets)) found.push(...kvs.filter(({ lease }) => lease === 0n));
-  }
-  return found;
-}
-
-/** The bytes that a key-value takes in a transaction. The key appears twice: in the compare and in the put. */
-const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
-
-/** Writes only keys that still do not exist. */
-async function restoreKeys(
-  { client, signal, changed }: FolderContext,
-  kvs: readonly StoredKeyValue[],
-): Promise<number> {
-  let count = 0;
-  for (let left = kvs; left.length > 0; ) {
-    let [size, bytes] = [0, 0];
-    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= MAX_TXN_BYTES)) {
-      bytes += sizeOf(left[size]!);
-      size += 1;
-    }
-    const put = ({ key, value }: StoredKeyValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
-    const puts = client.txn({ signal }).then(...left.slice(0, size).map(put));
-    const { results, header } = await puts.commit();
-    changed(header.revision);
-    count += results.filter(({ succeeded }) => succeeded).length;
-    left = left.slice(size);
-  }
-  return count;
-}
-
-/** Restores the deleted keys. Reports the count so far, and returns the total. */
-async function restore(
-  work: FolderContext,
-  parts: readonly KeySpan[],
-  onProgress: (count: number) => void,
-): Promise<number> {
-  let count = 0;
-  for (const part of parts) {
-    for await (const { deleted } of findDeleted(work, part)) {
-      count += await restoreKeys(work, await unleased(work, deleted, part.revision));
-      onProgress(count);
-    }
-  }
-  return count;
-}
-
 const restoredText = (count: number): string => `${pluralize(count, "key")} restored`;
 
-/** The context for folder operations. They are cancelled when the component unmounts. */
+/** The context for folder operations. `signal` aborts when the component unmounts. Only reads use it. */
 function useFolderContext(folder: FolderProps, failed: () => void) {
   const { client } = useSession();
   const [error, setError] = useState<Error>();
@@ -142,97 +37,83 @@ function useFolderContext(folder: FolderProps, failed: () => void) {
   const container = useRef<HTMLDivElement>(null);
   // Focus a harmless button, so that pressing Enter twice deletes nothing.
   useFocus(container, "button:not(.danger)");
-  return { error, run, container, work: { ...folder, client, signal } };
+  return { error, run, container, signal, work: { ...folder, client } };
 }
-
-/**
- * The deleted ranges by folder, with the revisions before the deletion. So "Undo" is still offered when the user comes
- * back.
- */
-export const deletions = new Map<string, { readonly count: number; readonly parts: readonly KeySpan[] }>();
 
 /** A folder at the current revision. */
 export function Folder({ name, changed }: FolderProps) {
-  const { mayWrite } = useSession();
+  const { mayWrite, deletions } = useSession();
   const folder = toAddress(name);
-  const before = deletions.get(folder);
-  const [count, setCount] = useState(before?.count ?? 0);
-  const [step, setStep] = useState<"idle" | "counting" | "confirming" | "deleting" | "done" | "restoring">(
-    before ? "done" : "idle",
-  );
-  /** How many of the deleted keys were restored. */
-  const [restoredCount, setRestoredCount] = useState<number>();
-  const { error, run, container, work } = useFolderContext({ name, changed }, () =>
-    setStep(deletions.has(folder) ? "done" : "idle"),
-  );
-
-  /** Counts the keys, and deletes them if `deletes`. */
-  const go = (deletes: boolean): Promise<void> =>
+  const deletion = deletions.byFolder.get(folder);
+  /** The keys that the user is asked to delete. `seen` is absent until all are counted. */
+  const [asked, setAsked] = useState<{ readonly count: number; readonly seen?: number }>();
+  const { error, run, container, signal, work } = useFolderContext({ name, changed }, () => setAsked(undefined));
+  const ask = (): Promise<void> =>
     run(async () => {
-      setStep(deletes ? "deleting" : "counting");
-      setRestoredCount(undefined);
-      let done = 0;
-      setCount(done);
-      // A member applies each delete without yielding, so the batches must be small.
-      for await (const { after, keys } of keyBatches(work, BATCH_KEYS)) {
-        if (deletes) {
-          const last = keys.at(-1)!;
-          const { header } = await work.client.delete(keys[0]!, { rangeEnd: following(last), signal: work.signal });
-          const parts = [...(deletions.get(folder)?.parts ?? []), { after, last, revision: header.revision - 1 }];
-          deletions.set(folder, { count: done + keys.length, parts });
-          changed(header.revision);
-        }
-        done += keys.length;
-        setCount(done);
-      }
-      setStep(deletes ? "done" : "confirming");
+      deletions.dismiss(folder);
+      setAsked({ count: 0 });
+      setAsked(await countKeys({ ...work, signal }, (count) => setAsked({ count })));
     });
-  const undo = (): Promise<void> =>
-    run(async () => {
-      setStep("restoring");
-      await restore(work, deletions.get(folder)!.parts, setRestoredCount);
-      deletions.delete(folder);
-      setStep("idle");
-    });
+  const confirm = (seen: number): void => {
+    setAsked(undefined);
+    void deletions.delete(work, seen);
+  };
+  const { step, count = 0, parts = [], restoredCount, hasConflict = false } = deletion ?? {};
+  const isIdle = asked === undefined && !isRunning(deletion);
 
   return (
     <div class="panel" ref={container}>
       <Title value={name} />
       <p class="metadata">A folder: all keys with this prefix.</p>
-      <ErrorBanner error={error} />
-      {step === "counting" && <p role="status">{pluralize(count, "key")} so far …</p>}
-      {step === "confirming" && (
+      <ErrorBanner error={error ?? deletion?.error} />
+      {asked !== undefined && asked.seen === undefined && <p role="status">{pluralize(asked.count, "key")} so far …</p>}
+      {asked?.seen !== undefined && (
         <div class="banner" role="status">
           <p>
-            <b>This deletes {pluralize(count, "key")}.</b> Applications will no longer find them. You can restore them
-            until the history is compacted. Keys attached to a lease cannot be restored.
+            <b>This deletes {pluralize(asked.count, "key")}.</b> Applications will no longer find them. You can restore
+            them until the history is compacted. Keys attached to a lease cannot be restored.
           </p>
-          <button type="button" class="danger" onClick={() => go(true)}>
-            Delete {pluralize(count, "key")}
+          <button type="button" class="danger" onClick={() => confirm(asked.seen!)}>
+            Delete {pluralize(asked.count, "key")}
           </button>
-          <button type="button" onClick={() => setStep("idle")}>
+          <button type="button" onClick={() => setAsked(undefined)}>
             Cancel
           </button>
         </div>
       )}
-      {(step === "deleting" || step === "done") && (
+      {hasConflict && (
+        <div class="banner" role="alert">
+          <p>
+            Conflict: another client changed or added a key in this folder.{" "}
+            {step === "stopped" && parts.length > 0 ? "The deletion has stopped." : "Nothing was deleted."}
+          </p>
+          <button type="button" onClick={() => deletions.dismiss(folder)}>
+            Cancel
+          </button>
+          <button type="button" class="danger" onClick={() => confirm(Infinity)}>
+            Delete anyway
+          </button>
+        </div>
+      )}
+      {asked === undefined && restoredCount === undefined && (step === "deleting" || parts.length > 0) && (
         <p role="status">
+          {step === "stopped" && deletion?.error !== undefined && "At least "}
           {pluralize(count, "key")} deleted{step === "deleting" ? " …" : "."}
         </p>
       )}
-      {restoredCount !== undefined && (
+      {asked === undefined && restoredCount !== undefined && (
         <p role="status">
           {`${restoredText(restoredCount)}${step === "restoring" ? " …" : "."}`}
-          {step === "idle" && restoredCount < count && " The others were attached to a lease, or exist again."}
+          {step === "restored" && restoredCount < count && " The others were attached to a lease, or exist again."}
         </p>
       )}
-      {step === "done" && (
-        <button type="button" onClick={undo}>
+      {isIdle && parts.length > 0 && (
+        <button type="button" onClick={() => deletions.undo(work)}>
           Undo
         </button>
-      )}
-      {step === "idle" && mayWrite(name, prefixEnd(name)) && (
-        <button type="button" onClick={() => go(false)}>
+      )}{" "}
+      {isIdle && !hasConflict && mayWrite(name, prefixEnd(name)) && (
+        <button type="button" onClick={ask}>
           Delete this folder
         </button>
       )}
@@ -247,12 +128,12 @@ interface PastFolderProps extends FolderProps {
 }
 
 export function PastFolder({ name, revision, changed, restored }: PastFolderProps) {
-  const { mayWrite } = useSession();
+  const { mayWrite, deletions } = useSession();
   const [found, setFound] = useState<typeof ZERO_COUNTS>();
   const [step, setStep] = useState<"idle" | "searching" | "found" | "restoring">("idle");
   /** How many keys were restored since the last search. */
   const [restoredCount, setRestoredCount] = useState<number>();
-  const { error, run, container, work } = useFolderContext({ name, changed }, () => {
+  const { error, run, container, signal, work } = useFolderContext({ name, changed }, () => {
     // Some keys may have been restored already.
     setFound(undefined);
     setStep("idle");
@@ -262,9 +143,10 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
     run(async () => {
       setStep("searching");
       setRestoredCount(undefined);
+      const reading = { ...work, signal };
       let totals = ZERO_COUNTS;
-      for await (const { scanned, deleted } of findDeleted(work, { revision })) {
-        const free = (await unleased(work, deleted, revision, true)).length;
+      for await (const { scanned, deleted } of findDeleted(reading, { revision })) {
+        const free = (await unleased(reading, deleted, revision, true)).length;
         totals = {
           scanned: totals.scanned + scanned,
           deleted: totals.deleted + free,
@@ -272,14 +154,15 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
         };
         setFound(totals);
       }
+      setFound(totals);
       setStep("found");
     });
   const write = (): Promise<void> =>
     run(async () => {
       setStep("restoring");
       const count = await restore(work, [{ revision }], setRestoredCount);
-      deletions.delete(toAddress(name));
-      restored(restoredText(count));
+      deletions.restoredAt(toAddress(name), revision);
+      if (!signal.aborted) restored(restoredText(count));
     });
 
   return (
@@ -299,10 +182,10 @@ export function PastFolder({ name, revision, changed, restored }: PastFolderProp
           {found.leased > 0 && ` ${formatCount(found.leased)} more had a lease, and cannot be restored.`}
         </p>
       )}
-      {step === "found" && found!.deleted > 0 && mayWrite() && (
+      {step === "found" && found !== undefined && found.deleted > 0 && mayWrite() && (
         <>
           <button type="button" class="primary" onClick={write}>
-            Restore {pluralize(found!.deleted, "key")}
+            Restore {pluralize(found.deleted, "key")}
           </button>
           <p class="muted small">Existing keys are not overwritten.</p>
         </>

@@ -1,16 +1,17 @@
 /** The key panel: a key's value and its history. */
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { compare, op } from "../client/txn.ts";
 import type { WatchEvent } from "../client/watch.ts";
 import { Difference } from "./diff.tsx";
-import { draftOf, Editor, useDraft } from "./editor.tsx";
+import { draftOf, Editor, isLeased, useDraft } from "./editor.tsx";
+import { getCommand } from "./get-command.ts";
 import { Command } from "./health-issues.tsx";
 import type { Revisions } from "./revision-picker.tsx";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
-import { ErrorBanner, retryUntilDone, useFocus, useSession } from "./session.tsx";
+import { ErrorBanner, isRefusal, retryUntilDone, useFocus, useSession } from "./session.tsx";
 import {
   bytes,
   displayValue,
@@ -29,9 +30,6 @@ const VERSIONS_PER_PAGE = 10;
 const MAX_VERSIONS = 100;
 /** The view shows at most this many characters of a value. */
 const MAX_SHOWN_CHARS = 65_536;
-
-/** Quotes a word for a shell. */
-const quoted = (word: string): string => (/^[\w./:@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
 interface KeyDetails {
   /** `undefined`: the key does not exist. */
@@ -160,7 +158,7 @@ async function save(client: Client, key: Uint8Array, seen: number, value: Uint8A
  * expire.
  */
 function isRestorable(version: StoredKeyValue, newest: StoredKeyValue | undefined): boolean {
-  return version.lease === 0n || (newest?.lease ?? 0n) !== 0n;
+  return version.lease === 0n || isLeased(newest);
 }
 
 interface RestoreProps {
@@ -186,20 +184,23 @@ interface KeyViewProps {
   readonly revisions: Revisions | undefined;
   /** Called with the revision of each change that is made here. */
   readonly changed: (revision: number) => void;
-  /** Called with a message when a value is restored from a past revision. */
+  /** Called with a message after a write, if the view shows a past revision. */
   readonly restored: (what: string) => void;
 }
 
 export function KeyView({ name: key, past, revisions, changed, restored }: KeyViewProps) {
-  const { samples = [], ownCommand } = revisions ?? {};
-  const { client, mayWrite, isStale, isMasked, isEtcd } = useSession();
+  const { samples = [], ownCommand = "quorate" } = revisions ?? {};
+  const { client, mayWrite, isStale, isMasked, isEtcd, endpoints } = useSession();
   const [known, setKnown] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();
   /** The error from reading the key. The view keeps retrying. */
   const [readError, setReadError] = useState<Error>();
   const [isWriting, setWriting] = useState(false);
-  const [confirmingDelete, setConfirmingDelete] = useState(false);
+  /** The error from reading the past revision. */
+  const [pastError, setPastError] = useState<Error>();
+  /** The user is asked to confirm a delete, and saw this mod revision. "conflict": the key has changed since. */
+  const [deleting, setDeleting] = useState<number | "conflict">();
   const [reveals, setReveals] = useState(false);
   const [form, setForm] = useState<"text" | "bytes">("text");
   const [draft, setDraft] = useDraft(toAddress(key));
@@ -218,60 +219,73 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   }, [client, isStale]);
   useEffect(() => {
     const unmounted = new AbortController();
+    const { signal } = unmounted;
     setOld(undefined);
-    if (past !== undefined) {
-      client.get(key, { revision: past, serializable: isStale, signal: unmounted.signal }).then(
-        ({ kvs: [kv] }) => setOld({ kv }),
-        (reason: Error) => unmounted.signal.aborted || setError(reason),
-      );
-    }
+    setPastError(undefined);
+    const read = async (): Promise<void> => {
+      const { kvs } = await client.get(key, { revision: past, serializable: isStale, signal });
+      setOld({ kv: kvs[0] });
+      setPastError(undefined);
+    };
+    if (past !== undefined) void retryUntilDone(read, signal, setPastError);
     return () => unmounted.abort();
   }, [client, past, isStale]);
 
   const newest = known?.kv;
   const kv = past === undefined ? newest : old?.kv;
   const mayEdit = mayWrite(key);
-  const write = async (value: Uint8Array | string | undefined, seen = newest?.modRevision ?? 0): Promise<boolean> => {
+  // An error of a write ends when the user closes the editor or the question, or resolves the conflict.
+  useLayoutEffect(() => setError(undefined), [draft?.seen, deleting, past]);
+  useLayoutEffect(() => setDeleting(undefined), [newest === undefined, draft === undefined, past]);
+  /** Returns `undefined` after an error. */
+  const write = async (value: Uint8Array | string | undefined, seen: number, what: string) => {
     // On a slow connection, users click twice.
-    if (isWriting) return false;
+    if (isWriting) return undefined;
     setWriting(true);
     setError(undefined);
     try {
       const revision = await save(client, key, seen, value);
-      if (revision !== undefined) {
-        changed(revision);
-        if (past !== undefined) restored("Value restored");
-        return true;
-      }
-      const why = "Conflict: another client changed this key.";
-      setError(new Error(`${why} Nothing was written: compare, then save again.`));
+      if (revision === undefined) return "conflict";
+      changed(revision);
+      if (past !== undefined) restored(what);
+      return "written";
     } catch (reason) {
       setError(reason as Error);
+      return undefined;
     } finally {
       setWriting(false);
     }
-    return false;
   };
-  if (known === undefined || (past !== undefined && old === undefined)) {
+  const restore = async (value: Uint8Array): Promise<void> => {
+    if ((await write(value, newest?.modRevision ?? 0, "Value restored")) === "conflict")
+      setError(new Error("Conflict: another client changed this key. Nothing was restored."));
+  };
+  const remove = async (seen: number): Promise<void> => {
+    const result = await write(undefined, seen, "Key deleted");
+    if (result !== undefined) setDeleting(result === "conflict" ? result : undefined);
+  };
+  const shownError = readError ?? pastError ?? error;
+  if (known === undefined || isRefusal(readError) || (past !== undefined && old === undefined)) {
     return (
       <div class="panel">
         <Title value={key} />
-        <ErrorBanner error={readError ?? error} />
-        {(readError ?? error) === undefined && <p class="muted">Loading …</p>}
+        <ErrorBanner error={shownError} />
+        {shownError === undefined && <p class="muted">Loading …</p>}
       </div>
     );
   }
+  const command = getCommand(ownCommand, key, endpoints);
   return (
     <div class="panel" ref={container}>
       <Title value={key} />
       <KeyMetadata name={key} kv={kv} past={past} samples={samples} />
-      {kv !== undefined && past === undefined && readable(key) !== undefined && (
+      {kv !== undefined && past === undefined && command !== undefined && (
         <details class="muted">
           <summary>CLI command</summary>
-          <Command text={`${ownCommand ?? "quorate"} get ${quoted(keyName(key))} --endpoints ${location.host}`} />
+          <Command text={command} />
         </details>
       )}
-      <ErrorBanner error={readError ?? error} />
+      <ErrorBanner error={shownError} />
       <div class="columns">
         <section aria-label="Value">
           <div class="bar">
@@ -289,47 +303,57 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               <button
                 type="button"
                 class={newest === undefined ? "primary" : ""}
+                disabled={isMasked}
                 onClick={() => setDraft(draftOf(newest))}
               >
                 {newest === undefined ? "Create" : "Edit"}
               </button>
             )}
-            {draft === undefined && mayEdit && past === undefined && newest !== undefined && !confirmingDelete && (
-              <button type="button" onClick={() => setConfirmingDelete(true)}>
+            {draft === undefined && mayEdit && past === undefined && newest !== undefined && deleting === undefined && (
+              <button type="button" onClick={() => setDeleting(newest.modRevision)}>
                 Delete
               </button>
             )}
             {mayEdit && past !== undefined && kv !== undefined && (
-              <Restore version={kv} newest={newest} restore={write} />
+              <Restore version={kv} newest={newest} restore={restore} />
             )}
           </div>
-          {confirmingDelete && newest !== undefined && (
+          {typeof deleting === "number" && newest !== undefined && (
             <p class="banner" role="status">
               Applications will no longer find this key.{" "}
               {newest.lease === 0n
                 ? "You can restore it until its history is compacted."
                 : "It has a lease, so it cannot be restored."}{" "}
-              <button
-                type="button"
-                onClick={async () => {
-                  if (await write(undefined)) setConfirmingDelete(false);
-                }}
-              >
+              <button type="button" onClick={() => remove(deleting)}>
                 Delete this key
               </button>
-              <button type="button" onClick={() => setConfirmingDelete(false)}>
+              <button type="button" onClick={() => setDeleting(undefined)}>
                 Cancel
               </button>
             </p>
+          )}
+          {deleting === "conflict" && newest !== undefined && (
+            <div class="banner" role="alert">
+              <p>Conflict: another client changed this key. Nothing was deleted.</p>
+              <button type="button" onClick={() => setDeleting(undefined)}>
+                Cancel
+              </button>
+              <button type="button" onClick={() => remove(newest.modRevision)}>
+                Delete anyway
+              </button>
+            </div>
           )}
           {draft !== undefined ? (
             <Editor
               draft={draft}
               newest={newest}
+              hasExpired={known.history[0]?.expired === true}
               isWriting={isWriting}
               change={setDraft}
               save={async (seen, value) => {
-                if (await write(value, seen)) setDraft(undefined);
+                const result = await write(value, seen, "Value saved");
+                if (result === "written") setDraft(undefined);
+                else if (result === "conflict") setError(new Error("The key has just changed. Nothing was saved."));
               }}
             />
           ) : (
@@ -350,7 +374,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             known={known}
             samples={samples}
             reveals={reveals && !isMasked}
-            restore={mayEdit ? write : undefined}
+            restore={mayEdit ? restore : undefined}
             notify={setError}
           />
         </section>
@@ -433,6 +457,7 @@ function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
       <pre tabIndex={0} aria-label="The value">
         {text.slice(0, MAX_SHOWN_CHARS) || " "}
       </pre>
+      {isMasked && <p class="muted small">Press h to show or edit values.</p>}
       {all > most && !isMasked && (
         <p class="muted small">
           Showing only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "character")}.

@@ -2,7 +2,8 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
-import { deletions, Folder, PastFolder } from "./folder.tsx";
+import type { Deletion } from "./deletions.ts";
+import { Folder, PastFolder } from "./folder.tsx";
 import { KeyView } from "./key.tsx";
 import { goToKey, useQueryParam } from "./location.ts";
 import { type Revisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
@@ -102,9 +103,9 @@ function labelOf({ key, kind, hidden }: KeyRow): string {
   return kind === "more" ? "Show more" : keyName(key.subarray(hidden)) || "(no name)";
 }
 
-/** The ancestor folders of a key or folder. They are expanded if the URL names it. */
+/** The folders that are expanded if the URL names this key or folder: its ancestors, and the folder itself. */
 function parentsOf(address: string): OpenFolders {
-  const slashes = [...address.replace(/[^/]*\/\*$/, "").matchAll(/\//g)];
+  const slashes = [...address.matchAll(/\//g)];
   return new Map(slashes.map(({ index }) => [address.slice(0, index + 1), PAGE_ENTRIES]));
 }
 
@@ -112,13 +113,13 @@ export function Keys({ address }: { readonly address: string }) {
   const session = useSession();
   const { revisions: known, error } = useRevisions();
   /** The revision of the latest change that was made here. The view shows it at once. */
-  const [own, changed] = useState(0);
+  const [own, setOwn] = useState(0);
   const revisions = useMemo(() => known && { ...known, last: Math.max(known.last, own) }, [known, own]);
   const [at, setAt] = useQueryParam("at");
   /** The slider's position while the user drags it. */
   const [dragged, setDragged] = useState<number>();
-  const chosen = dragged ?? (Number(at) || undefined);
-  const past = chosen === revisions?.last ? undefined : chosen;
+  // A revision in the URL counts as past even while it is the newest. Otherwise the next write would switch the view.
+  const past = dragged === undefined ? Number(at) || undefined : dragged === revisions?.last ? undefined : dragged;
   /** The message about the last restore. After a restore, the view returns to the current revision. */
   const [notice, setNotice] = useState("");
   useEffect(() => setNotice(""), [address]);
@@ -126,6 +127,10 @@ export function Keys({ address }: { readonly address: string }) {
     setDragged(undefined);
     setNotice(what);
     setAt(String(to ?? ""));
+  };
+  const changed = (revision: number): void => {
+    setOwn(revision);
+    setNotice("");
   };
   const callbacks = { changed, restored: (what: string): void => choose(undefined, what) };
   const isStale = revisions?.isStale === true;
@@ -171,12 +176,17 @@ interface TreeProps {
 }
 
 function Tree({ address, past, revisions }: TreeProps) {
-  const { client, mayWrite, isStale } = useSession();
+  const { client, mayWrite, isStale, deletions } = useSession();
   const [part, setPart] = useQueryParam("find");
   const root = name(encodeUtf8(part));
   const [open, setOpen] = useState<OpenFolders>(() => parentsOf(address));
-  // The address may have changed through a link or the search. Then expand the key's ancestors.
-  useEffect(() => setOpen((before) => new Map([...parentsOf(address), ...before])), [address]);
+  /** The folder that the user has just opened or closed with a click. */
+  const toggled = useRef("");
+  // The address may have changed through a link or the search. Then expand its folders.
+  useEffect(() => {
+    if (address !== toggled.current) setOpen((before) => new Map([...parentsOf(address), ...before]));
+    toggled.current = "";
+  }, [address]);
   const [at, setAt] = useState(0);
   const tree = useRef<HTMLUListElement>(null);
   const newest = revisions?.last;
@@ -193,7 +203,7 @@ function Tree({ address, past, revisions }: TreeProps) {
     revision,
     isStale,
   );
-  const found = useSearch(part, past);
+  const found = useSearch(part, past, newest);
   const rows = useMemo(
     () => [...(response === undefined ? [] : rowsOf(response, root)), ...(found?.keys ?? []).map(rowOf)],
     [response, root, found],
@@ -209,6 +219,7 @@ function Tree({ address, past, revisions }: TreeProps) {
   const choose = (row: KeyRow | undefined): void => {
     if (row === undefined) return;
     if (row.kind !== "key") toggle(row);
+    if (row.kind === "folder") toggled.current = addressOf(row);
     if (row.kind !== "more") goToKey(addressOf(row));
   };
   const onKeyDown = (event: KeyboardEvent): void => {
@@ -229,7 +240,8 @@ function Tree({ address, past, revisions }: TreeProps) {
       Enter: () => choose(row),
       " ": () => choose(row),
     };
-    const isLetter = /^\p{L}$/u.test(event.key) && !event.ctrlKey && !event.metaKey && !event.altKey;
+    // `h` hides the values here too, because somebody who shares a screen relies on it. `H` jumps.
+    const isLetter = /^(?!h)\p{L}$/u.test(event.key) && !event.ctrlKey && !event.metaKey && !event.altKey;
     const toNext = (): void => {
       const fits = [...rows.keys()].filter((i) => labelOf(rows[i]!).toLowerCase().startsWith(event.key.toLowerCase()));
       go(fits.find((i) => i > at) ?? fits[0] ?? at);
@@ -323,12 +335,32 @@ function Tree({ address, past, revisions }: TreeProps) {
         </p>
       )}
       {part === "" && response !== undefined && rows.length === 0 && <p class="muted empty">No keys.</p>}
-      {[...deletions.keys()].map((folder) => (
-        <p key={folder} class="tree-status">
-          You deleted {keyName(fromAddress(folder))}. <a href={`#/keys/${folder}*`}>Restore it</a>
-        </p>
-      ))}
+      {[...deletions.byFolder]
+        .filter(([, { parts, error, hasConflict }]) => parts.length > 0 || error !== undefined || hasConflict)
+        .map(([folder, deletion]) => (
+          <DeletionStatus key={folder} folder={folder} deletion={deletion} />
+        ))}
     </div>
+  );
+}
+
+/** Leads back to a folder's panel, which has "Undo", and says why a deletion or an undo has stopped. */
+function DeletionStatus({ folder, deletion }: { readonly folder: string; readonly deletion: Deletion }) {
+  const { step, parts, restoredCount } = deletion;
+  const text = keyName(fromAddress(folder));
+  const sentences = {
+    deleting: `Deleting ${text} …`,
+    deleted: `You deleted ${text}.`,
+    stopped: `The deletion of ${text} has stopped.`,
+    restoring: `Restoring ${text} …`,
+    restored: "",
+  };
+  const hasFailedUndo = step !== "restoring" && restoredCount !== undefined;
+  return (
+    <p class="tree-status">
+      {hasFailedUndo ? `The undo of ${text} has stopped.` : sentences[step]}{" "}
+      <a href={`#/keys/${folder}*`}>{step === "restoring" || parts.length === 0 ? "Open it" : "Restore it"}</a>
+    </p>
   );
 }
 
@@ -415,7 +447,7 @@ function RevisionPicker({ name, revision, revisions, notice, drag, choose }: Rev
         onInput={({ currentTarget }) => drag(Number(currentTarget.value))}
         onChange={({ currentTarget }) => choose(limited(Number(currentTarget.value)))}
       />
-      <TimeField text="at" samples={samples} choose={(to) => choose(limited(to))} />
+      <TimeField text="at" revisions={revisions} chosen={revision} choose={(to) => choose(to && limited(to))} />
       <output>
         {revision === undefined ? (
           <>

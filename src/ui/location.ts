@@ -1,5 +1,5 @@
 /** Routing. All view state is in the URL, so that a colleague who opens the same URL sees the same thing. */
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 
 /** The view and its key, such as "keys" and "shop/price" for `#/keys/shop/price?at=7`. */
 function currentRoute(): readonly [part: string, key: string] {
@@ -9,7 +9,8 @@ function currentRoute(): readonly [part: string, key: string] {
 
 export function useRoute(): readonly [part: string, key: string] {
   const [now, setNow] = useState(currentRoute);
-  useEffect(() => {
+  // At once, so that no change is missed until the first paint.
+  useLayoutEffect(() => {
     const changed = (): void => setNow(currentRoute());
     addEventListener("hashchange", changed);
     return () => removeEventListener("hashchange", changed);

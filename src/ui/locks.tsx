@@ -11,7 +11,7 @@ import { READERS } from "../lock-queue/sharing.ts";
 import { endsWithLease, SLASH } from "../protocol/lock-keys.ts";
 import type { LeaseDetails } from "../protocol/responses.ts";
 import { useQueryParam } from "./location.ts";
-import { useRevisionSamples } from "./revision-picker.tsx";
+import { StaleBanner, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
 import { displayValue, duration, formatCount, keyName, NO_VALUE, pluralize, toAddress, truncate } from "./text.ts";
@@ -28,7 +28,9 @@ const MAX_WAITERS = 20;
 const MAX_KEYS_OF_LEASE = 100;
 
 interface QueuedSession {
-  readonly label: string;
+  readonly lease: LeaseId;
+  /** The value of the session's key, which usually names its process. */
+  readonly value: string;
   /** `undefined` if the lease is not among those that the view has loaded. */
   readonly ttl: number | undefined;
   readonly grantedTtl: number;
@@ -117,7 +119,7 @@ async function read(
   signal: AbortSignal,
 ) {
   const timeoutMs = leader === undefined && !isEtcd ? NO_LEADER_TIMEOUT_MS : REFRESH_MS;
-  const { header, leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
+  const { leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
   const { names, isIncomplete } = await findQueues(client, leases, { signal, timeoutMs });
   const start = toAddress(encodeUtf8(prefix));
@@ -148,18 +150,13 @@ async function read(
         ...{ name, count, fencingToken, since, permits, holders },
         contenders: contenders.map(({ kv: { key, value, lease } }) => {
           const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
-          return {
-            label: value.length > 0 ? truncate(displayValue(key, value).text) : `lease ${formatId(lease)}`,
-            ttl,
-            grantedTtl,
-          };
+          return { lease, value: value.length > 0 ? truncate(displayValue(key, value).text) : "", ttl, grantedTtl };
         }),
       };
     });
   return {
     leases,
     more: more || isIncomplete,
-    newest: { time: Date.now(), revision: header.revision },
     queues: (await Promise.all(queues)).filter((queue) => queue !== undefined),
     left: Math.max(0, matches.length - MAX_QUEUES),
   };
@@ -178,12 +175,14 @@ export function Locks() {
     session.isEtcd ? ETCD_REFRESH_MS : REFRESH_MS,
     prefix,
   );
-  const samples = useRevisionSamples(response?.newest);
+  const { samples = [], isStale = false } = useRevisions().revisions ?? {};
+  const isOutdated = isStale || error !== undefined || session.disconnectedAt !== undefined;
   return (
     <>
       <h1 class="visually-hidden">Locks</h1>
       <ErrorBanner error={error} />
-      <div class="locks">
+      {isStale && <StaleBanner shows="at most the locks from before" />}
+      <div class={isOutdated ? "locks stale" : "locks"}>
         <section>
           <div class="section-header">
             <h2>Locks and elections</h2>
@@ -220,7 +219,9 @@ export function Locks() {
                       >
                         {i < holders ? "●" : i - holders + 1}
                       </span>
-                      <span class="key">{contender.label}</span>
+                      <span class="key">
+                        {(!session.isMasked && contender.value) || `lease ${formatId(contender.lease)}`}
+                      </span>
                       <TimeLeft {...contender} />
                     </li>
                   ))}

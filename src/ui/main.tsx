@@ -3,7 +3,6 @@
  */
 import { render } from "preact";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
-import { encodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
@@ -14,7 +13,9 @@ import { httpUrl } from "../protocol/urls.ts";
 import { usableClientUrls } from "../transport/member-addresses.ts";
 import { Changes } from "./changes.tsx";
 import { Cluster } from "./cluster.tsx";
-import { clearDrafts } from "./editor.tsx";
+import { useDeletions } from "./deletions.ts";
+import { claimDrafts, clearDrafts } from "./editor.tsx";
+import { findAddress } from "./find-address.ts";
 import { Keys } from "./keys.tsx";
 import { useRoute } from "./location.ts";
 import { Locks } from "./locks.tsx";
@@ -22,6 +23,7 @@ import {
   covers,
   ErrorBanner,
   fetchServerInfo,
+  OWN_ENDPOINT,
   open,
   retryUntilDone,
   type ServerInfo,
@@ -29,18 +31,17 @@ import {
   useIsVisible,
   writableRangesOf,
 } from "./session.tsx";
-import { toAddress } from "./text.ts";
 
 const VIEWS = { cluster: "Cluster", keys: "Keys", locks: "Locks", changes: "Changes" } as const;
 type ViewName = keyof typeof VIEWS;
 
-const UNKNOWN: ServerInfo = { mode: "read", isEtcd: false, version: "", user: undefined };
+const UNKNOWN: ServerInfo = { mode: "read", isEtcd: false, version: "", user: undefined, endpoints: OWN_ENDPOINT };
 
 const SHORTCUTS: readonly (readonly [string, string])[] = [
   ["1 to 4", "switch views"],
   ["/", "go to a key"],
   ["arrows, Enter", "navigate the tree, open a folder or a key"],
-  ["a letter", "in the tree: jump to the next name with that initial"],
+  ["a letter", "in the tree: jump to the next name with that initial (for h: Shift + H)"],
   ["Ctrl + Enter", "save in the editor"],
   ["h", "hide all values, for screen sharing"],
   ["t", "toggle the light or dark theme"],
@@ -61,7 +62,6 @@ function toggleTheme(): void {
 function App() {
   const [where, rest] = useRoute();
   const view = where in VIEWS ? (where as ViewName) : "cluster";
-  const isVisible = useIsVisible();
   const [client, setClient] = useState<Client>();
   const [served, setServed] = useState<ServerInfo>();
   const { mode } = served ?? UNKNOWN;
@@ -69,10 +69,14 @@ function App() {
   const [clusterResets, setClusterResets] = useState(0);
   const [login, setLogin] = useState<readonly [string, string]>();
   const [showsLogin, setShowsLogin] = useState(false);
-  /**
-   * The web UI has shown the cluster. If the user must log in again, the views stay mounted, with their unsaved edits.
-   */
-  const [hadAccess, setHadAccess] = useState(false);
+  /** The name of the last successful login. */
+  const [loggedIn, setLoggedIn] = useState<string>();
+  const deletions = useDeletions(loggedIn, clusterResets);
+  // An old `UNAUTHENTICATED` would bring the login form back.
+  useEffect(() => {
+    for (const folder of deletions.byFolder.keys()) deletions.dismiss(folder);
+  }, [login]);
+  const needsClient = useIsVisible() || deletions.isBusy;
   const [error, setError] = useState<Error>();
   const [isMasked, setMasked] = useState(false);
   const [leader, setLeader] = useState<string>();
@@ -91,7 +95,7 @@ function App() {
   const help = useRef<HTMLDialogElement>(null);
 
   useEffect(() => {
-    if (!isVisible) return undefined;
+    if (!needsClient) return undefined;
     const unmounted = new AbortController();
     let opened: Client | undefined;
     const notify = (event: ClientEvent): void => {
@@ -111,10 +115,15 @@ function App() {
     const enter = async (client: Client): Promise<void> => {
       try {
         const { header, members } = await client.members.list({ linearizable: false, signal: unmounted.signal });
+        if (login !== undefined) {
+          const writable = await writableRangesOf(client, login[0], unmounted.signal);
+          if (unmounted.signal.aborted) return;
+          claimDrafts(login[0], (key) => covers(writable, spanOf(key, undefined)));
+          setLoggedIn(login[0]);
+        }
         setMembers(members);
         setOwn(header.memberId);
         setShowsLogin(false);
-        setHadAccess(true);
         setError(undefined);
       } catch (reason) {
         if (!StoreError.is(reason, "UNAUTHENTICATED") && !StoreError.is(reason, "PERMISSION_DENIED")) throw reason;
@@ -129,7 +138,7 @@ function App() {
       // The views keep this client until there is a new one, so no unsaved edit is lost.
       void opened?.close();
     };
-  }, [isVisible, login, clusterResets]);
+  }, [needsClient, login, clusterResets]);
   // Between two connections, the member may be upgraded, and the login at a proxy may expire.
   useEffect(() => {
     const checkServer = async (): Promise<void> => {
@@ -137,13 +146,16 @@ function App() {
       servedVersion.current ??= now === "login" ? undefined : now.version;
       if (now === "login") setStale("Your session has expired. Log in again to continue.");
       else if (now.version !== servedVersion.current) setStale("The member runs a different version than this web UI.");
-      else setServed(now);
+      else {
+        setServed(now);
+        setStale(undefined);
+      }
     };
     // If the server does not respond, the client keeps retrying.
     checkServer().catch(() => setServed((was) => was ?? UNKNOWN));
-  }, [isVisible, disconnectedAt]);
+  }, [needsClient, disconnectedAt]);
 
-  const user = login?.[0] ?? served?.user;
+  const user = loggedIn ?? served?.user;
   useEffect(() => {
     const unmounted = new AbortController();
     if (client !== undefined && user !== undefined)
@@ -163,7 +175,8 @@ function App() {
   const showLogin = useCallback(() => setShowsLogin(true), []);
   const onKeyDown = useCallback((event: KeyboardEvent): void => {
     const { target, key, ctrlKey, metaKey, altKey } = event;
-    if (ctrlKey || metaKey || altKey || (target instanceof HTMLElement && target.matches("input, textarea"))) return;
+    const isTyping = target instanceof HTMLElement && target.matches("input:not([type=range], [type=file]), textarea");
+    if (ctrlKey || metaKey || altKey || isTyping) return;
     const name = Object.keys(VIEWS)[Number(key) - 1];
     if (name !== undefined) location.hash = `#/${name}`;
     else if (key === "/") find.current?.focus();
@@ -177,11 +190,14 @@ function App() {
     addEventListener("keydown", onKeyDown);
     return () => removeEventListener("keydown", onKeyDown);
   }, [onKeyDown]);
-  const go = (event: Event): void => {
+  const go = async (event: Event): Promise<void> => {
     event.preventDefault();
     // A key that was copied from a terminal may have leading or trailing spaces.
     const text = find.current!.value.trim();
-    if (text !== "") location.hash = `#/keys/${toAddress(encodeUtf8(text))}`;
+    if (text === "" || client === undefined) return;
+    const from = location.hash;
+    const address = await findAddress(client, text);
+    if (location.hash === from) location.hash = `#/keys/${address}`;
   };
   const via = members.find(({ id }) => id === own);
   const others = members
@@ -215,8 +231,8 @@ function App() {
         <span class="mode muted">
           {isMasked ? "values hidden" : { edit: "", read: "read-only", status: "status only", off: "" }[mode]}
         </span>
-        {user !== undefined && hadAccess && <span class="user">{user}</span>}
-        {login !== undefined && hadAccess && (
+        {user !== undefined && !showsLogin && <span class="user">{user}</span>}
+        {loggedIn !== undefined && (
           <button type="button" onClick={logOut}>
             Log out
           </button>
@@ -258,11 +274,22 @@ function App() {
         )}
         <ErrorBanner error={error} />
         {showsLogin && <Login notify={setLogin} />}
-        {showsLogin && !hadAccess ? null : client === undefined || served === undefined ? (
+        {/* Anybody may log in next, so the views forget what they have read. Drafts are kept elsewhere. */}
+        {showsLogin ? null : client === undefined || served === undefined ? (
           <p class="muted">Connecting …</p>
         ) : (
           <SessionContext.Provider
-            value={{ ...served, client, leader, disconnectedAt, isStale: false, mayWrite, isMasked, showLogin }}
+            value={{
+              ...served,
+              client,
+              leader,
+              disconnectedAt,
+              isStale: false,
+              mayWrite,
+              isMasked,
+              deletions,
+              showLogin,
+            }}
           >
             {view === "keys" ? (
               <Keys address={rest} />

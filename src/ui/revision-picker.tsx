@@ -1,11 +1,11 @@
 /** The range of revisions that the store has, and their times. */
-import { useMemo, useRef } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { decodeMemberStats } from "../health/stats.ts";
 import { appendSamples, type RevisionSample, revisionAt } from "./revision-times.ts";
 import { useQuery, useSession } from "./session.tsx";
-import { NO_KEY } from "./text.ts";
+import { NO_KEY, timeOfDay } from "./text.ts";
 
 const REFRESH_MS = 5_000;
 const HOUR_MS = 3_600_000;
@@ -54,7 +54,7 @@ async function firstOf(client: Client, last: number, signal: AbortSignal): Promi
 }
 
 /** The members' samples of the last hour, plus each `newest` that the web UI has seen. */
-export function useRevisionSamples(newest: RevisionSample | undefined): readonly RevisionSample[] {
+function useRevisionSamples(newest: RevisionSample | undefined): readonly RevisionSample[] {
   const seen = useRef<readonly RevisionSample[]>([]);
   if (newest !== undefined) seen.current = appendSamples(seen.current, [newest]);
   // A restarted member has lost its earlier samples, so take the member with the longest history.
@@ -77,31 +77,64 @@ export function useRevisions(): { readonly revisions: Revisions | undefined; rea
   return { revisions, error };
 }
 
-export const StaleBanner = () => (
+export const StaleBanner = ({ shows = "its local data" }: { readonly shows?: string }) => (
   <p class="banner" role="status">
-    <b>Data may be stale.</b> This member cannot reach a quorum. You see its local data, and writes are unavailable.
+    <b>Data may be stale.</b> This member cannot reach a quorum. You see {shows}, and writes are unavailable.
   </p>
 );
 
 interface TimeFieldProps {
   readonly text: string;
-  readonly samples: readonly RevisionSample[];
-  readonly choose: (revision: number) => void;
+  readonly revisions: Revisions | undefined;
+  /** The revision that the view shows. If the user chooses another one elsewhere, the field is cleared. */
+  readonly chosen: number | undefined;
+  /** `undefined`: the time leads to no revision. */
+  readonly choose: (revision: number | undefined) => void;
 }
 
 /** Jumps to a time within the last hour. */
-export function TimeField({ text, samples, choose }: TimeFieldProps) {
-  if (samples.length === 0) return null;
+export function TimeField({ text, revisions, chosen, choose }: TimeFieldProps) {
+  const field = useRef<HTMLInputElement>(null);
+  /** Why the time leads to no revision. */
+  const [problem, setProblem] = useState("");
+  /** The revision of the time in the field. */
+  const typed = useRef<number | undefined>(undefined);
+  useEffect(() => {
+    if (field.current === null || field.current === document.activeElement || chosen === typed.current) return;
+    field.current.value = "";
+    typed.current = undefined;
+    setProblem("");
+  }, [chosen]);
+  if (revisions === undefined) return null;
+  const { samples, first } = revisions;
+  const enter = (time: string): void => {
+    const revision = time === "" ? undefined : revisionAt(samples, time);
+    const isCompacted = revision !== undefined && revision < first;
+    const unknown = `The revision at ${time} is unknown. The recorded times begin at ${timeOfDay(samples[0]!.time)}.`;
+    setProblem(
+      isCompacted ? `The history of ${time} was compacted.` : time !== "" && revision === undefined ? unknown : "",
+    );
+    typed.current = isCompacted ? undefined : revision;
+    choose(typed.current);
+  };
+  const chooseOldest = (): void => {
+    field.current!.value = "";
+    setProblem("");
+    choose(first);
+  };
   return (
-    <label title="A time within the last hour">
-      {text}{" "}
-      <input
-        type="time"
-        onChange={({ currentTarget: { value } }) => {
-          const revision = value === "" ? undefined : revisionAt(samples, value);
-          if (revision !== undefined) choose(revision);
-        }}
-      />
-    </label>
+    <>
+      <label title="A time within the last hour">
+        {text} <input ref={field} type="time" onChange={({ currentTarget }) => enter(currentTarget.value)} />
+      </label>
+      {problem !== "" && (
+        <p class="banner time-problem" role="alert">
+          {problem}
+          <button type="button" onClick={chooseOldest}>
+            Go to the oldest revision
+          </button>
+        </p>
+      )}
+    </>
   );
 }

@@ -35,10 +35,13 @@ export function timeOf(samples: readonly RevisionSample[], revision: number): st
   return `${isKnown ? "about" : "before"} ${timeOfDay(time).slice(0, 5)}`;
 }
 
-/** The revision at this time of day, such as 15:10, or else that of the oldest sample. */
+/** The revision at this time of day, such as 15:10. `undefined` if no sample tells. A later time than now means yesterday. */
 export function revisionAt(samples: readonly RevisionSample[], clock: string): number | undefined {
   const [hours = 0, minutes = 0] = clock.split(":").map(Number);
   const today = new Date().setHours(hours, minutes, 0, 0);
   const at = today > Date.now() ? today - DAY_MS : today;
-  return (samples.filter(({ time }) => time <= at).at(-1) ?? samples[0])?.revision;
+  const i = samples.findLastIndex(({ time }) => time <= at);
+  const [before, after] = [samples[i], samples[i + 1]];
+  if (before === undefined) return undefined;
+  return at - before.time < MAX_GAP_MS || after?.revision === before.revision ? before.revision : undefined;
 }

@@ -2,15 +2,17 @@
  * Substring search in key names. The browser does the matching, and reads the keys in small pages, so that no member is
  * busy for long.
  */
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { EMPTY } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
-import { useSession } from "./session.tsx";
+import { RETRY_MS, useSession } from "./session.tsx";
 import { keyName, NO_KEY } from "./text.ts";
 
 const MAX_RESULTS = 100;
 /** Debounce: the search begins after this long without typing. */
 const DEBOUNCE_MS = 250;
+/** A search reads all names. So before it is repeated, it pauses this many times as long as it took. */
+const PAUSE_FACTOR = 10;
 
 export interface SearchResult {
   readonly keys: readonly Uint8Array[];
@@ -55,27 +57,51 @@ async function find(
   }
 }
 
-/** The keys that contain `part`, but do not begin with it. */
-export function useSearch(part: string, revision: number | undefined): SearchResult | undefined {
+/** The keys that contain `part`, but do not begin with it. Without `past`, it searches again when `newest` changes. */
+export function useSearch(
+  part: string,
+  past: number | undefined,
+  newest: number | undefined,
+): SearchResult | undefined {
   const { client } = useSession();
   const [found, setFound] = useState<SearchResult>();
+  const revision = useRef<number | undefined>(undefined);
+  revision.current = past ?? newest;
   useEffect(() => {
     setFound(undefined);
     if (part === "") return undefined;
     const unmounted = new AbortController();
+    let timer: ReturnType<typeof setTimeout>;
     let last: SearchResult = { keys: [], scanned: 0, state: "searching" };
+    /** The revision of the last complete search. */
+    let searched: number | undefined;
     const report = (now: SearchResult): void => {
+      // The results of a complete search stay until the next one is complete too.
+      if (last.state !== "searching" && now.state === "searching") return;
       last = now;
       if (!unmounted.signal.aborted) setFound(now);
     };
-    const timer = setTimeout(() => {
-      report(last);
-      find(client, part, revision, unmounted.signal, report).catch((error) => report({ ...last, error }));
-    }, DEBOUNCE_MS);
+    const search = async (): Promise<void> => {
+      const [wanted, startedAt] = [revision.current, performance.now()];
+      let pauseMs = DEBOUNCE_MS;
+      try {
+        if (wanted !== searched) {
+          report(last);
+          await find(client, part, past, unmounted.signal, report);
+          searched = wanted;
+          pauseMs += PAUSE_FACTOR * (performance.now() - startedAt);
+        }
+      } catch (error) {
+        report({ ...last, error: error as Error });
+        pauseMs = RETRY_MS;
+      }
+      if (!unmounted.signal.aborted) timer = setTimeout(search, pauseMs);
+    };
+    timer = setTimeout(search, DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
       unmounted.abort();
     };
-  }, [client, part, revision]);
+  }, [client, part, past]);
   return found;
 }

@@ -1,12 +1,13 @@
 /** The web UI's connection to its member. It is open only while the tab is visible. */
 import { createContext } from "preact";
 import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { ALL_PREFIXES, bareMessageOf, StoreError } from "../base/errors.ts";
+import { ALL_PREFIXES, bareMessageOf, type ErrorCode, StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { connectWithObserver } from "../client/connect-browser.ts";
 import type { ClientEvent } from "../client/events.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
 import type { UiMode } from "../protocol/request-table.ts";
+import type { Deletions } from "./deletions.ts";
 import { Prose } from "./prose.tsx";
 
 /** When the tab has been hidden for this long, the web UI closes its connection. */
@@ -19,7 +20,7 @@ const KEEP_ALIVE_MS = 10_000;
  */
 const TIMEOUT_MS = 60_000;
 /** The retry delay after an error, and the poll interval while the tab is hidden. */
-const RETRY_MS = 2_000;
+export const RETRY_MS = 2_000;
 
 /** What the server reports to the web UI in its response headers. */
 export interface ServerInfo {
@@ -29,6 +30,8 @@ export interface ServerInfo {
   readonly version: string;
   /** The user that `quorate ui` has authenticated as. */
   readonly user: string | undefined;
+  /** How the command line reaches the cluster. The port of `quorate ui` serves only the web UI. */
+  readonly endpoints: string;
 }
 
 export interface UiSession extends ServerInfo {
@@ -43,6 +46,7 @@ export interface UiSession extends ServerInfo {
   readonly mayWrite: (key?: Uint8Array, rangeEnd?: Uint8Array) => boolean;
   /** Masks all values, for screen sharing. */
   readonly isMasked: boolean;
+  readonly deletions: Deletions;
   /** Shows the login form. */
   readonly showLogin: () => void;
 }
@@ -50,16 +54,20 @@ export interface UiSession extends ServerInfo {
 export const SessionContext = createContext<UiSession | undefined>(undefined);
 export const useSession = (): UiSession => useContext(SessionContext)!;
 
+export const OWN_ENDPOINT: string = location.origin.replace("http://", "");
 const member = new URL("socket", location.href.replace(/[?#].*/, "")).href.replace(/^http/, "ws");
 
-/** Opens a client. `notify` is notified at once of leader changes and lost connections. */
+/**
+ * Opens a client. `notify` is notified at once of leader changes and lost connections. The client tries no other member,
+ * because the page's content security policy blocks them, and they would appear to be down.
+ */
 export const open = (notify: (event: ClientEvent) => void, username?: string, password?: string) =>
   connectWithObserver(
     {
       ...{ endpoints: [member], username, password },
       ...{ timeoutMs: TIMEOUT_MS, keepAliveTimeMs: KEEP_ALIVE_MS, keepAliveTimeoutMs: TIMEOUT_MS },
     },
-    { notify },
+    { listener: { notify }, followsClientUrls: false },
   );
 
 /**
@@ -74,6 +82,7 @@ export async function fetchServerInfo(): Promise<ServerInfo | "login"> {
     isEtcd: headers.get("quorate-store") === "etcd",
     version: headers.get("quorate-version") ?? "",
     user: decodeURIComponent(headers.get("quorate-user") ?? "") || undefined,
+    endpoints: decodeURIComponent(headers.get("quorate-endpoints") ?? "") || OWN_ENDPOINT,
   };
 }
 
@@ -114,10 +123,14 @@ export function useIsVisible(): boolean {
   return isVisible;
 }
 
+/** The member has responded, but does not have the data, or does not give it to this user. */
+export const isRefusal = (error: unknown): boolean =>
+  StoreError.is(error) && ["COMPACTED", "FUTURE_REVISION", "PERMISSION_DENIED"].includes(error.code);
+
 /**
  * Polling. Calls `load` every `everyMs` while the tab is visible, and at once when one of `inputs` changes, when the
  * leader changes or is lost, and after a reconnect. With `Infinity`, it calls `load` again only after an error, or when
- * one of `inputs` changes. It returns the last response until a new one arrives.
+ * one of `inputs` changes. It returns the last response until a new one arrives, or an error refutes it.
  */
 export function useQuery<T>(
   load: (client: Client, signal: AbortSignal) => Promise<T>,
@@ -138,7 +151,8 @@ export function useQuery<T>(
           if (!unmounted.signal.aborted) setState({ response });
           next = everyMs;
         } catch (error) {
-          if (!unmounted.signal.aborted) setState((last) => ({ ...last, error: error as Error }));
+          if (!unmounted.signal.aborted)
+            setState((last) => ({ ...(isRefusal(error) ? {} : last), error: error as Error }));
         }
       }
       if (!unmounted.signal.aborted && next < Infinity) timer = setTimeout(again, next);
@@ -182,6 +196,12 @@ export function useFocus(container: { readonly current: HTMLElement | null }, se
   });
 }
 
+/** These replace etcd's messages, such as "mvcc: required revision has been compacted". */
+const PLAIN_WORDS: Partial<Record<ErrorCode, string>> = {
+  COMPACTED: "The store no longer has this revision, because its history was compacted.",
+  FUTURE_REVISION: "The store has not reached this revision.",
+};
+
 /** Shows an error. If authentication was just enabled, or the users have changed, shows the login form instead. */
 export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   const session = useContext(SessionContext);
@@ -191,7 +211,7 @@ export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   }, [mustLogIn]);
   return error === undefined || mustLogIn ? null : (
     <p class="banner" role="alert">
-      <Prose text={bareMessageOf(error, ALL_PREFIXES)} />
+      <Prose text={(StoreError.is(error) && PLAIN_WORDS[error.code]) || bareMessageOf(error, ALL_PREFIXES)} />
     </p>
   );
 }

@@ -51,7 +51,7 @@ async function diagnoseFailure(target: string, signal: AbortSignal): Promise<str
       ? "the server rejects this page. Is the page's origin among the member's allowed origins?"
       : `a server or proxy rejected the WebSocket upgrade with ${status} (docs/operations/proxies.md)`;
   } catch {
-    return "no server responds there";
+    return "no server responds there, or the page's content security policy blocks the request";
   }
 }
 

@@ -9,6 +9,7 @@ import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 import { enableUsers, memberWithAnn, PASSWORD } from "../../support/users.ts";
+import { button, editor, FAST_POLLS, typeInto, uiOf } from "../../support/web-ui.ts";
 
 requireBrowser();
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
@@ -85,5 +86,62 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect(await text.inputValue()).toBe("2");
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("version 2").first().waitFor();
+  });
+
+  describe("another user who logs in sees nothing of the last one", () => {
+    async function logIn(page: Page, name: string): Promise<void> {
+      await typeInto(page.getByLabel("Name", { exact: true }), name);
+      await typeInto(page.getByLabel("Password"), `${PASSWORD}\n`);
+      await page.getByRole("banner").getByText(name, { exact: true }).waitFor();
+    }
+    async function edit(page: Page, key: string): Promise<void> {
+      await page.evaluate(`location.hash = "#/keys/${key}"`);
+      await page.getByRole("heading", { name: key }).waitFor();
+      await button(page, "Edit").click();
+      await typeInto(editor(page), "my draft");
+    }
+    async function storedDrafts(page: Page): Promise<string> {
+      return page.evaluate('dispatchEvent(new Event("pagehide")); sessionStorage.getItem("drafts")');
+    }
+
+    test("after authentication is enabled", async () => {
+      const node = await openNode();
+      const root = node.client();
+      for (const value of ["classified 1", "classified 2"]) await root.put("payroll", value);
+      await root.put("old/key", "");
+      const page = await browser.page();
+      await page.addInitScript(FAST_POLLS);
+      await page.goto(`${uiOf(node)}#/keys/old/*`);
+      await button(page, "Delete this folder").click();
+      await button(page, "Delete 1 key").click();
+      await page.getByText("You deleted old/.").waitFor();
+      await edit(page, "payroll");
+      await page.getByText("classified 1").first().waitFor();
+      await enableUsers(root, { ann: "shop/" });
+      await page.getByText("Authentication is enabled.").waitFor();
+      expect(await page.locator("main").textContent()).not.toContain("classified");
+      await logIn(page, "ann");
+      await page.getByText("permission denied").waitFor();
+      expect(await page.locator("main").textContent()).not.toMatch(/classified|version|old\//);
+      expect(await editor(page).count()).toBe(0);
+      expect(await storedDrafts(page)).toBe("[]");
+    });
+
+    test("after a reload, which keeps the drafts for their own user", async () => {
+      const { node, root } = await memberWithAnn();
+      await root.put("shop/price", "1");
+      const page = await browser.page();
+      page.on("dialog", (dialog) => dialog.accept());
+      await page.goto(uiOf(node));
+      await logIn(page, "root");
+      await edit(page, "shop/price");
+      await page.reload();
+      await logIn(page, "root");
+      expect(await editor(page).inputValue()).toBe("my draft");
+      await page.reload();
+      await logIn(page, "ann");
+      await button(page, "Edit").waitFor();
+      expect(await storedDrafts(page)).toBe("[]");
+    });
   });
 });

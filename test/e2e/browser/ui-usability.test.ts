@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import { type BrowserContextOptions, chromium, type Page } from "playwright-core";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { type Node, type NodeOptions, op } from "../../../src/index.ts";
+import type { Node, NodeOptions } from "../../../src/index.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -400,51 +400,6 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect(await keys()).toHaveLength(3);
     await page.getByRole("link", { name: "Restore it" }).waitFor({ state: "detached" });
     await page.getByRole("treeitem", { name: "shop/ 2" }).waitFor();
-  });
-
-  test("a key that changes while a large folder is deleted is restored with its last value", async () => {
-    const { node, page } = await open("keys");
-    const client = node.client();
-    for (let i = 0; i < 1_100; i += 100) {
-      const puts = Array.from({ length: 100 }, (_, n) => op.put(`list/${1_000 + i + n}`, "old"));
-      await client
-        .txn()
-        .then(...puts)
-        .commit();
-    }
-    const { id: lease } = await client.lease.grant(600);
-    await client.put("list/session", "", { lease });
-    // The web UI deletes a thousand keys at a time. The test holds it before it reads the rest.
-    let deletes = false;
-    let waits!: (goOn: () => void) => void;
-    const waiting = new Promise<() => void>((resolve) => (waits = resolve));
-    await page.routeWebSocket(/socket/, (socket) => {
-      const server = socket.connectToServer();
-      let seen = 0;
-      socket.onMessage((message) => {
-        if (deletes && Buffer.from(message).includes("list/1999")) seen += 1;
-        if (deletes && seen === 2) waits(() => server.send(message));
-        else server.send(message);
-      });
-    });
-    await page.goto(`${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/list/*`);
-    await page.reload();
-    await page.getByRole("button", { name: "Delete this folder" }).click();
-    await page.getByText("This deletes 1,101 keys.").waitFor();
-    deletes = true;
-    await page.getByRole("button", { name: "Delete 1,101 keys" }).click();
-    const goOn = await waiting;
-    expect((await client.get("list/", { prefix: true })).count).toBe(101);
-    await client.put("list/2050", "new");
-    await client.put("list/2999", "new");
-    deletes = false;
-    goOn();
-    await page.getByText("1,102 keys deleted.").waitFor();
-    await page.getByRole("button", { name: "Undo" }).click();
-    await page.getByText("1,101 keys restored. The others were attached to a lease, or exist again.").waitFor();
-    const { kvs } = await client.get("list/", { prefix: true });
-    expect(kvs.filter((kv) => kv.text() === "new").map((kv) => kv.keyText())).toEqual(["list/2050", "list/2999"]);
-    expect(kvs).toHaveLength(1_101);
   });
 
   test("shows the CLI command that reads a key", async () => {

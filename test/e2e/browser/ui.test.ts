@@ -229,9 +229,10 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       await client.put("fees/card", "2 %");
       await client.put("fees/card", "20 %");
       const page = await open(cluster.members[0]!, "changes?find=fees/");
-      // The members keep only the last hour, so this selects their oldest sample.
+      // This means yesterday, and the members keep only the last hour.
       const longAgo = new Date(Date.now() + 120_000).toTimeString().slice(0, 5);
       await page.getByLabel("since").fill(longAgo);
+      await page.getByRole("button", { name: "Go to the oldest revision" }).click();
       await page
         .getByRole("row", { name: /\d\d:\d\d put fees\/card 20 %/ })
         .getByRole("link")
@@ -241,6 +242,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       await page.getByText("version 3").first().waitFor();
       expect((await client.get("fees/card")).kvs[0]!.text()).toBe("2 %");
       await page.getByLabel("at", { exact: true }).fill(longAgo);
+      await page.getByRole("button", { name: "Go to the oldest revision" }).click();
       await page.getByText("This key did not exist at that revision.").waitFor();
       await page.getByText(/^Revision [\d,]+, (about|before) \d\d:\d\d\./).waitFor();
     });
@@ -428,6 +430,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.keyboard.press("h");
     await page.getByText("values hidden").waitFor();
     expect(await page.locator("main").textContent()).not.toMatch(/sk_live|limit/);
+    await page.keyboard.press("h");
     await page.getByRole("button", { name: "Edit" }).click();
     expect(await page.getByRole("textbox", { name: "New value" }).inputValue()).toContain("sk_live_2");
   });
@@ -478,7 +481,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     for (const [letter, name] of [
       ["b", "beta"],
       ["b", "Bravo"],
-      ["h", "hotel"],
+      ["H", "hotel"],
       ["t", "tango"],
     ] as const) {
       await tree.press(letter);
@@ -785,7 +788,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await acquireLock(client, "jobs/nightly");
     const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
     await ui.until(({ stdout }) => stdout.includes("\n"));
-    const page = await open({ clientUrl: new URL(ui.stdout.trim()).origin }, "cluster");
+    const page = await open({ clientUrl: ui.stdout.trim().replace(/\/ui\/$/, "") }, "cluster");
     await page.getByRole("row", { name: /^n\d\s*leader/ }).waitFor();
     await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
     await page.getByText("This is an etcd cluster.").waitFor();

@@ -31,9 +31,15 @@ test("a revision gets the time of the first sample that includes it, unless the 
 
 test("a time maps to the revision that the store had then", () => {
   vi.useFakeTimers({ now: at(15, 45) });
-  const revisions = ["15:09", "15:10", "15:11", "15:44", "14:00", "15:50"].map((clock) => revisionAt(SAMPLES, clock));
-  // There is no sample as old as 14:00, and 15:50 means yesterday.
-  expect(revisions).toEqual([20, 20, 30, 40, 10, 10]);
+  const revisions = ["15:09", "15:10", "15:11", "15:41"].map((clock) => revisionAt(SAMPLES, clock));
+  expect(revisions).toEqual([20, 20, 30, 40]);
+});
+
+test("a time before the samples, in a gap with changes, long after them or in the future is unknown", () => {
+  vi.useFakeTimers({ now: at(15, 45) });
+  for (const clock of ["14:00", "15:30", "15:44", "15:50"]) expect(revisionAt(SAMPLES, clock), clock).toBeUndefined();
+  const quiet = [at(15, 0), at(15, 40)].map((time) => ({ time, revision: 7 }));
+  expect(revisionAt(quiet, "15:30")).toBe(7);
 });
 
 test("keeps only the first and the last sample of a period without changes", () => {

@@ -1,0 +1,158 @@
+/** Counts, deletes and restores the keys of a folder. The batches are small, because a member applies each without yielding. */
+import { compareBytes, EMPTY } from "../base/bytes.ts";
+import { StoreError } from "../base/errors.ts";
+import type { Client } from "../client/client.ts";
+import type { StoredKeyValue } from "../client/kv.ts";
+import { compare, op } from "../client/txn.ts";
+import { following } from "../protocol/range.ts";
+import { NO_KEY } from "./text.ts";
+
+/** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
+const MAX_TXN_KEYS = 100;
+const MAX_TXN_BYTES = 1 << 20;
+/** How many keys are counted or deleted at once. */
+const BATCH_KEYS = 1_000;
+/** A member rejects reads while more than 16 MiB of responses are in flight. Ten values of 1.5 MiB fit. */
+const READ_CONCURRENCY = 10;
+
+export interface FolderContext {
+  readonly client: Client;
+  readonly name: Uint8Array;
+  /** Called with the revision of each write. */
+  readonly changed: (revision: number) => void;
+  readonly signal?: AbortSignal;
+}
+
+/** The keys after `after`, up to and including `last`. Without these two, the whole folder. */
+export interface KeySpan {
+  readonly after?: Uint8Array;
+  readonly last?: Uint8Array;
+  readonly revision?: number;
+}
+
+/** Reads the keys, without values, in batches. `readAt` is the store's revision at the read. */
+async function* keyBatches(
+  { client, name, signal }: FolderContext,
+  limit: number,
+  { after = EMPTY, last, revision }: KeySpan = {},
+) {
+  for (let more = true; more; ) {
+    const page = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
+    const entries = page.entries.filter(({ key }) => last === undefined || compareBytes(key, last) <= 0);
+    const keys = entries.map(({ key }) => key);
+    const modRevision = Math.max(...entries.map(({ modRevision }) => modRevision));
+    if (keys.length > 0) yield { after, keys, modRevision, readAt: page.header.revision };
+    after = keys.at(-1) ?? after;
+    more = page.more && keys.length === page.entries.length;
+  }
+}
+
+/** Counts the keys. `seen` is the revision at which the count began, and `modRevision` that of the newest key. */
+export async function countKeys(work: FolderContext, onProgress?: (count: number) => void) {
+  let [count, seen, modRevision] = [0, 0, 0];
+  for await (const batch of keyBatches(work, BATCH_KEYS)) {
+    count += batch.keys.length;
+    seen ||= batch.readAt;
+    modRevision = Math.max(modRevision, batch.modRevision);
+    onProgress?.(count);
+  }
+  return { count, seen, modRevision };
+}
+
+/**
+ * Deletes the keys, unless one was written after the revision `seen`. Then it stops, and returns false. `onDeleted` gets
+ * each batch that may be gone, with a revision that still has its keys. The count is 0 if the response is lost.
+ */
+export async function deleteKeys(
+  work: FolderContext,
+  seen: number,
+  onDeleted: (part: KeySpan, count: number) => void,
+): Promise<boolean> {
+  // Look first, so that a conflict in a later batch does not leave half a folder.
+  if ((await countKeys(work)).modRevision > seen) return false;
+  for await (const { after, keys, readAt } of keyBatches(work, BATCH_KEYS)) {
+    const [first, last] = [keys[0]!, keys.at(-1)!];
+    const range = { rangeEnd: following(last) };
+    const response = await work.client
+      .txn()
+      .if(compare.modRevision(first, "<", Math.min(seen, readAt) + 1, range))
+      .then(op.delete(first, range))
+      .commit()
+      .catch((error: unknown) => {
+        if (StoreError.is(error) && error.outcome !== "rejected") onDeleted({ after, last, revision: readAt }, 0);
+        throw error;
+      });
+    if (!response.succeeded) return false;
+    const { revision } = response.header;
+    const [{ deleted }] = response.results;
+    if (deleted > 0) onDeleted({ after, last, revision: revision - 1 }, deleted);
+    work.changed(revision);
+  }
+  return true;
+}
+
+/** Reads the keys that a range had, and finds those that no longer exist. */
+export async function* findDeleted(work: FolderContext, part: KeySpan) {
+  const find = (key: Uint8Array) => op.get(key, { countOnly: true });
+  for await (const { keys } of keyBatches(work, MAX_TXN_KEYS, part)) {
+    const finds = work.client.txn({ signal: work.signal }).then(...keys.map(find));
+    const { results } = await finds.commit();
+    yield { scanned: keys.length, deleted: keys.filter((_, i) => results[i]?.count === 0) };
+  }
+}
+
+/** The keys that had no lease. The others are not restored, because without their lease they would never expire. */
+export async function unleased(
+  { client, signal }: FolderContext,
+  keys: readonly Uint8Array[],
+  revision?: number,
+  keysOnly = false,
+) {
+  const found: StoredKeyValue[] = [];
+  for (let i = 0; i < keys.length; i += READ_CONCURRENCY) {
+    const gets = keys.slice(i, i + READ_CONCURRENCY).map((key) => client.get(key, { revision, keysOnly, signal }));
+    for (const { kvs } of await Promise.all(gets)) found.push(...kvs.filter(({ lease }) => lease === 0n));
+  }
+  return found;
+}
+
+/** The bytes that a key-value takes in a transaction. The key appears twice: in the compare and in the put. */
+const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
+
+/** Writes only keys that still do not exist. */
+async function restoreKeys(
+  { client, signal, changed }: FolderContext,
+  kvs: readonly StoredKeyValue[],
+): Promise<number> {
+  let count = 0;
+  for (let left = kvs; left.length > 0; ) {
+    let [size, bytes] = [0, 0];
+    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= MAX_TXN_BYTES)) {
+      bytes += sizeOf(left[size]!);
+      size += 1;
+    }
+    const put = ({ key, value }: StoredKeyValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
+    const puts = client.txn({ signal }).then(...left.slice(0, size).map(put));
+    const { results, header } = await puts.commit();
+    changed(header.revision);
+    count += results.filter(({ succeeded }) => succeeded).length;
+    left = left.slice(size);
+  }
+  return count;
+}
+
+/** Restores the deleted keys. Reports the count so far, and returns the total. */
+export async function restore(
+  work: FolderContext,
+  parts: readonly KeySpan[],
+  onProgress: (count: number) => void,
+): Promise<number> {
+  let count = 0;
+  for (const part of parts) {
+    for await (const { deleted } of findDeleted(work, part)) {
+      count += await restoreKeys(work, await unleased(work, deleted, part.revision));
+      onProgress(count);
+    }
+  }
+  return count;
+}

@@ -1,0 +1,19 @@
+/** What a user does in the web UI. */
+import type { Locator, Page } from "playwright-core";
+
+/** The address of a member's web UI. */
+export const uiOf = ({ clientUrl }: { readonly clientUrl?: string | undefined }): string =>
+  `${clientUrl!.replace("ws:", "http:")}/ui/`;
+
+export const button = (page: Page, name: string): Locator => page.getByRole("button", { name, exact: true });
+
+export const editor = (page: Page): Locator => page.getByRole("textbox", { name: "New value" });
+
+/** Replaces the text of a field key by key. Each key goes to the element that has the focus by then. */
+export async function typeInto(field: Locator, text: string): Promise<void> {
+  await field.press("ControlOrMeta+A");
+  await field.page().keyboard.type(text);
+}
+
+/** Lets the views poll ten times a second. A script for `addInitScript`. */
+export const FAST_POLLS = "{ const after = setTimeout; setTimeout = (f, ms) => after(f, ms === 5000 ? 100 : ms); }";
