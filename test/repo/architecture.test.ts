@@ -360,7 +360,9 @@ describe("architecture", () => {
       const source = sources.find((each) => each.file === file);
       if (source !== undefined) for (const { target } of importsOf(source)) reached.add(target);
     }
-    expect(sources.map(({ file }) => file).filter((file) => !reached.has(file))).toEqual([]);
+    // Nothing imports the declarations of a library.
+    const modules = sources.map(({ file }) => file).filter((file) => !file.endsWith(".d.ts"));
+    expect(modules.filter((file) => !reached.has(file))).toEqual([]);
   });
 
   test("no export *, and no folder index inside", () => {
