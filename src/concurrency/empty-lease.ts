@@ -7,14 +7,25 @@ import type { ClientView } from "../client/namespace.ts";
 
 /** The longest wait for the next write. */
 const DELAY_MS = 1_000;
-/** `close()` waits for a revoke in flight, so its timeout is short. */
 const REVOKE_MS = 2_000;
+/** The longest wait of `close()`. If all members stop together, the revoke finds no quorum. */
+const CLOSE_WAIT_MS = 200;
 
 /** Waits for the revoke only if the client is closing. Never rejects: after an error, the lease expires by itself. */
 export async function revokeEmptyLease(client: ClientView, id: LeaseId): Promise<void> {
   const { clock, sessions } = client.host;
-  const send = (): Promise<unknown> => client.lease.revoke(id, { timeoutMs: REVOKE_MS }).catch(() => {});
-  if (sessions.isClosing) return void (await send());
+  // A member that stops waits for its writes until their timeouts.
+  const send = (): Promise<unknown> =>
+    client.lease.revoke(id, { timeoutMs: sessions.isClosing ? CLOSE_WAIT_MS : REVOKE_MS }).catch(() => {});
+  const briefly = (sent: Promise<unknown>): Promise<void> =>
+    new Promise((resolve) => {
+      const timeout = clock.after(CLOSE_WAIT_MS, resolve);
+      void sent.then(() => {
+        timeout.cancel();
+        resolve();
+      });
+    });
+  if (sessions.isClosing) return await briefly(send());
   let revoking: Promise<void> | undefined;
   const revoke = (): Promise<void> => {
     timer.cancel();
@@ -24,5 +35,8 @@ export async function revokeEmptyLease(client: ClientView, id: LeaseId): Promise
   const timer = clock.after(DELAY_MS, revoke);
   timer.unref?.();
   const unsubscribe = sessions.onNextWrite(revoke);
-  const unregister = sessions.add({ abort: () => sessions.addCleanup(revoke()), revoke });
+  const unregister = sessions.add({
+    abort: () => sessions.addCleanup(briefly(revoke())),
+    revoke: () => briefly(revoke()),
+  });
 }

@@ -69,12 +69,20 @@ export function settlingWith(
 }
 
 /**
- * Whether new replicas settle early. In a fast deploy, the last old replica would otherwise get all shards. A replica in
- * a crash loop never runs for a TTL, so it settles no other when it leaves.
+ * Whether new replicas settle early. In a fast deploy, the last settled replica would otherwise get all shards. A replica in
+ * a crash loop never runs for a TTL. So it settles no other when it leaves, as long as an older replica can run its shards.
  */
-export function hasOldReplicaLeft(before: readonly RegisteredReplica[], now: readonly RegisteredReplica[]): boolean {
+export function settlesEarly(before: readonly RegisteredReplica[], now: readonly RegisteredReplica[]): boolean {
   const present = new Set(now.map(({ id }) => id));
-  return before.some(({ id, hasRunForTtl }) => hasRunForTtl && !present.has(id));
+  const isOld = ({ hasRunForTtl }: RegisteredReplica): boolean => hasRunForTtl;
+  const settlers = now.some(isOld) ? before.filter(isOld) : settledOf(before);
+  return settlers.some(({ id }) => !present.has(id));
+}
+
+/** Whether the same replicas are registered and settled. Their lists may differ. */
+export function haveSameReplicas(a: readonly RegisteredReplica[], b: readonly RegisteredReplica[]): boolean {
+  const idsOf = (replicas: readonly RegisteredReplica[]): string => `${replicas.map(({ id }) => id).sort()}`;
+  return idsOf(a) === idsOf(b) && idsOf(settledOf(a)) === idsOf(settledOf(b));
 }
 
 interface Candidate {

@@ -35,10 +35,21 @@ export function shardsOf(list: Iterable<string>): ReadonlySet<string> {
   return shards;
 }
 
-/** Checks no name. Throws `INVALID_REQUEST` if `list` is a plain string, or no iterable. */
-export function copyOf(list: Iterable<string>): readonly string[] {
+/** A list from an async iterable, whose names are not checked yet. */
+export interface UnreadList {
+  readonly names: Iterable<string>;
+  /** True if this list, or an unread one that it has replaced, has too many names. */
+  readonly isLong: boolean;
+}
+
+/** `replaced` is the previous list, if it is still unread. Throws `INVALID_REQUEST` if `list` is a plain string, or no iterable. */
+export function unreadListOf(list: Iterable<string>, replaced: UnreadList | undefined): UnreadList {
   check(LIST, list, "a list of shards");
-  return [...list];
+  // A `ConfigWatcher` begins with one update for each key, so copies would take quadratic time. Only the limit bounds that.
+  if (replaced?.isLong === true) return { names: list, isLong: true };
+  // The iterable may reuse the list as soon as it is asked for the next one.
+  const names = [...list];
+  return { names, isLong: names.length > SHARDS_MAX };
 }
 
 export interface UsableShards {

@@ -21,12 +21,14 @@ import {
   assign,
   decodeRegistration,
   encodeRegistration,
-  hasOldReplicaLeft,
+  haveSameReplicas,
   REPLICA_ID_BYTES,
   type RegisteredReplica,
+  settlesEarly,
   settlingWith,
 } from "./shard-assignment.ts";
-import { copyOf, shardsOf, usableShardsOf } from "./shard-list.ts";
+import { awaitSuccessor } from "./shard-handover.ts";
+import { shardsOf, type UnreadList, unreadListOf, usableShardsOf } from "./shard-list.ts";
 
 type ShardsOptions = Omit<LeadershipOptions, "timeoutMs">;
 type ShardLists = Iterable<string> | AsyncIterable<Iterable<string>>;
@@ -38,11 +40,22 @@ interface Schedule {
   runAt: number;
 }
 
+/** A shard for which this replica waits, or which it holds. */
+interface Campaign {
+  readonly stop: AbortController;
+  isLeading: boolean;
+  /** Set while the shard is assigned to another replica, but still runs here. */
+  handover: Cancellation | undefined;
+}
+
 const OPTIONS: Schema<ShardsOptions> = object({ signal, ttl: seconds, value: textOrBytes });
 /** No shard has this lock, because `encodeURIComponent` escapes "@". */
 const REPLICAS = "@replicas/";
 const PAUSE_MS = 1_000;
 const PAUSE_MS_MAX = 60_000;
+/** Each change writes the whole list. So the next write waits for a time that grows with the list, and takes all changes. */
+const WRITTEN_CHARACTERS_PER_MS = 10;
+const WRITE_PAUSE_MS_MAX = 3_000;
 
 /**
  * Shares out work: runs `fn` for each shard, on one replica at a time. Each replica makes this call with the same `name`.
@@ -59,7 +72,8 @@ const PAUSE_MS_MAX = 60_000;
  *
  * A new replica gets its share after `ttl` seconds, so one that crashes sooner moves no shard. It stops waiting if a replica
  * leaves that has run for `ttl` seconds. It does not wait for shards that only new replicas list. The shards of a crashed
- * replica move after `ttl` seconds.
+ * replica move after `ttl` seconds. A replica gives up a shard that it still lists only when the next owner waits for it. If
+ * only lists have changed, it first keeps the shard for `ttl` seconds.
  *
  * Resolves if `signal` aborts, and throws `CANCELLED` if the client closes. Waits out an outage and a full store, and throws
  * other errors, such as `PERMISSION_DENIED`. In each case, it first waits until all calls of `fn` have returned.
@@ -106,7 +120,7 @@ class ShardReplica {
   #hasRun = false;
   #hasList = false;
   /** The newest list of the async iterable, until its names are checked. */
-  #unreadList: readonly string[] | undefined;
+  #unreadList: UnreadList | undefined;
   #shards: ReadonlySet<string> = new Set();
   #settled: readonly string[] = [];
   #hasRunForTtl = false;
@@ -115,8 +129,10 @@ class ShardReplica {
   #changed = deferred<void>();
   /** The owner of each shard, and the registrations from which that follows. These may be older than `#replicas`. */
   #assignment = { replicas: this.#replicas, owners: new Map() as ReadonlyMap<string, string> };
+  /** Aborted, unless the latest assignment differs from the one before it only in the lists. */
+  #replicasChanged = new Cancellation();
   /** A stopped shard stays here until its function has returned, so that it never runs twice in this call. */
-  readonly #campaigns = new Map<string, AbortController>();
+  readonly #campaigns = new Map<string, Campaign>();
 
   constructor(client: ClientView, name: Uint8Array, fn: ShardFunction, { ttl = TTL, value, signal }: ShardsOptions) {
     this.#client = client;
@@ -131,7 +147,7 @@ class ShardReplica {
     this.#context = new ClientCallContext(client, { signal });
     onceAborted(this.#context.cancellation, () => {
       if (signal?.aborted !== true) this.#failure ??= { error: forCaller(this.#context.ended, "unknown") };
-      for (const campaign of this.#campaigns.values()) campaign.abort();
+      for (const { stop } of this.#campaigns.values()) stop.abort();
     });
   }
 
@@ -198,7 +214,7 @@ class ShardReplica {
     try {
       const first = await next();
       if (first.done) return;
-      this.#unreadList = copyOf(first.value);
+      this.#unreadList = unreadListOf(first.value, undefined);
       this.#spawn(() => this.#readLists());
       for (let list = await next(); !list.done; list = await next()) {
         this.#replaceList(list.value);
@@ -214,8 +230,7 @@ class ShardReplica {
   #replaceList(list: Iterable<string>): void {
     const isReading = this.#unreadList !== undefined;
     try {
-      // The iterable may reuse the list as soon as it is asked for the next one.
-      this.#unreadList = copyOf(list);
+      this.#unreadList = unreadListOf(list, this.#unreadList);
     } catch (error) {
       this.#client.host.warn(`${this.#who} keeps its last valid list: ${messageOf(error)}`, "invalid list", this.#who);
       return;
@@ -230,7 +245,7 @@ class ShardReplica {
     while (this.#unreadList !== undefined) {
       await this.#context.until(new Promise<void>((resolve) => clock.defer(resolve)));
       const list = this.#unreadList;
-      const { shards, invalidName, exceeded } = await this.#inSlices(usableShardsOf(list));
+      const { shards, invalidName, exceeded } = await this.#inSlices(usableShardsOf([...list.names]));
       if (this.#unreadList === list) this.#unreadList = undefined;
       if (invalidName !== undefined) warn(`${who} skips invalid names: ${invalidName}`, "invalid name", who);
       if (exceeded !== undefined) warn(`${who} runs only ${shards.size} of its shards: ${exceeded}`, "long list", who);
@@ -263,7 +278,9 @@ class ShardReplica {
     });
     try {
       await this.#atEachChange(async () => {
-        if (encode() !== written) await write((value, call) => registration.set(value, call));
+        if (encode() === written) return;
+        await write((value, call) => registration.set(value, call));
+        await context.pause(Math.min(written!.length / WRITTEN_CHARACTERS_PER_MS, WRITE_PAUSE_MS_MAX));
       });
     } catch (error) {
       this.#fail(error);
@@ -292,7 +309,7 @@ class ShardReplica {
     for await (const _ of replicas.updates({ signal: context.signal })) {
       const before = this.#replicas;
       this.#replicas = [...replicas.current.values()].flat();
-      if (hasOldReplicaLeft(before, this.#replicas)) this.#settle();
+      if (settlesEarly(before, this.#replicas)) this.#settle();
       this.#notify();
     }
   }
@@ -300,8 +317,12 @@ class ShardReplica {
   /** Acts on its result even if the registrations have changed meanwhile. Otherwise steady changes would starve it. */
   async #rebalance(): Promise<void> {
     const replicas = this.#replicas;
-    if (replicas !== this.#assignment.replicas)
+    const before = this.#assignment.replicas;
+    if (replicas !== before) {
       this.#assignment = { replicas, owners: await this.#inSlices(assign(replicas)) };
+      if (!haveSameReplicas(before, replicas)) this.#replicasChanged.abort(() => undefined);
+      else if (this.#replicasChanged.aborted) this.#replicasChanged = new Cancellation();
+    }
     for (const shard of new Set([...this.#campaigns.keys(), ...this.#shards])) {
       if (this.#slice.isOver()) await this.#slice.next();
       this.#startOrStop(shard);
@@ -309,21 +330,47 @@ class ShardReplica {
   }
 
   #startOrStop(shard: string): void {
+    const campaign = this.#campaigns.get(shard);
     // In a full store, the registration may still have a shard that was removed here.
-    const isOurs = this.#shards.has(shard) && this.#assignment.owners.get(shard) === this.#id;
-    if (!isOurs) this.#campaigns.get(shard)?.abort();
-    else if (!this.#campaigns.has(shard)) this.#spawn(() => this.#campaign(shard));
+    const isListed = this.#shards.has(shard);
+    const isOurs = isListed && this.#assignment.owners.get(shard) === this.#id;
+    if (campaign === undefined) {
+      if (isOurs) this.#spawn(() => this.#campaign(shard));
+    } else if (isOurs) {
+      campaign.handover?.abort(() => undefined);
+      campaign.handover = undefined;
+    } else if (!isListed || !campaign.isLeading) campaign.stop.abort();
+    else if (campaign.handover === undefined) this.#spawn(() => this.#handOver(shard, campaign));
+  }
+
+  async #handOver(shard: string, campaign: Campaign): Promise<void> {
+    campaign.handover = new Cancellation();
+    using context = new ClientCallContext(this.#client, {}, campaign.handover, campaign.stop.signal);
+    const handover = { name: this.#lockOf(shard), ttlMs: this.#ttl * 1_000, replicasChanged: this.#replicasChanged };
+    try {
+      await awaitSuccessor(this.#client, context, handover);
+    } catch (error) {
+      if (context.ended === undefined) throw error;
+    }
+    if (context.ended === undefined) campaign.stop.abort();
   }
 
   async #campaign(shard: string): Promise<void> {
     const stop = new AbortController();
-    this.#campaigns.set(shard, stop);
-    const name = this.#keyOf(encodeURIComponent(shard));
+    const campaign: Campaign = { stop, isLeading: false, handover: undefined };
+    this.#campaigns.set(shard, campaign);
+    const name = this.#lockOf(shard);
     const options = { ttl: this.#ttl, value: this.#value, signal: stop.signal };
     const schedule = { pauseMs: PAUSE_MS, runAt: -Infinity };
     const lead = (leadership: LockHandle): Promise<void> => {
       this.#metrics.held += 1;
-      return this.#repeat(shard, leadership, schedule).finally(() => (this.#metrics.held -= 1));
+      campaign.isLeading = true;
+      return this.#repeat(shard, leadership, schedule).finally(() => {
+        this.#metrics.held -= 1;
+        campaign.isLeading = false;
+        // The lock is lost or released. Only the assigned replica campaigns again.
+        if (campaign.handover !== undefined) stop.abort();
+      });
     };
     // The function may release its lock.
     while (!stop.signal.aborted) {
@@ -384,6 +431,10 @@ class ShardReplica {
     schedule.pauseMs = exponentialBackoff(schedule.pauseMs, 1, PAUSE_MS_MAX);
     const what = `the shard ${JSON.stringify(shard)} of ${this.#who}`;
     this.#client.host.warn(`${what} has failed: ${why}`, "shard failed", what);
+  }
+
+  #lockOf(shard: string): Uint8Array {
+    return this.#keyOf(encodeURIComponent(shard));
   }
 
   #keyOf(suffix: string): Uint8Array {

@@ -234,14 +234,56 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   shards(
     "settles-late",
     "a fast deploy gives the last old replica all shards",
-    { in: "hasOldReplicaLeft", find: "!present.has(id)", replace: "false" },
+    { in: "settlesEarly", find: "!present.has(id)", replace: "false" },
     "a deploy within one TTL",
   ),
   shards(
     "settles-after-any",
     "a replica settles when one leaves that has not run for a TTL",
-    { in: "hasOldReplicaLeft", find: "hasRunForTtl &&", replace: "" },
+    { in: "settlesEarly", find: "now.some(isOld)", replace: "false" },
     "settles no other",
+  ),
+  shards(
+    "rollback",
+    "a quick rollback gives one replica all shards",
+    { in: "settlesEarly", find: "now.some(isOld)", replace: "true" },
+    "two rollouts within one TTL",
+  ),
+  shards(
+    "no-successor",
+    "a replica gives up a shard for which nobody waits",
+    { in: "awaitSuccessor", find: "waiters.length > 0", replace: "true" },
+    "until a successor can wait",
+  ),
+  shards(
+    "list-moves",
+    "a change of the lists moves a shard at once",
+    { in: "awaitSuccessor", find: "await context.pause(ttlMs, replicasChanged);", replace: "" },
+    "a list that keeps changing",
+  ),
+  shards(
+    "handover-goes-on",
+    "a replica gives up a shard that is assigned to it again",
+    { in: "ShardReplica.#startOrStop", find: "campaign.handover?.abort(() => undefined);", replace: "" },
+    "a list that keeps changing",
+  ),
+  shards(
+    "writes-each-list",
+    "each new name writes the whole list",
+    { in: "ShardReplica.#keepRegistered", find: "written!.length /", replace: "0 /" },
+    "an import writes",
+  ),
+  quickShards(
+    "copies-each-list",
+    "each list of a burst is copied, however long it is",
+    { in: "unreadListOf", find: "replaced?.isLong === true", replace: "false" },
+    "a burst of long lists",
+  ),
+  commit(
+    "close-waits-long",
+    "close() waits for the whole timeout of the empty lease's revoke",
+    { in: "revokeEmptyLease", find: "clock.after(CLOSE_WAIT_MS, resolve)", replace: "clock.after(5_000, resolve)" },
+    "at most 200 ms",
   ),
   assignment(
     "unbounded",
@@ -258,7 +300,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   quickShards(
     "never-given-up",
     "a replica keeps a shard that another one is assigned",
-    { in: "ShardReplica.#startOrStop", find: "this.#campaigns.get(shard)?.abort()", replace: "return" },
+    { in: "ShardReplica.#handOver", find: "campaign.stop.abort()", replace: "return" },
     "gives up the shards",
   ),
   quickShards(

@@ -2,6 +2,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { deferred } from "../../../src/base/deferred.ts";
+import { encodeRegistration } from "../../../src/concurrency/shard-assignment.ts";
 import { lockStatus, op } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { budget } from "../../support/budget.ts";
@@ -33,6 +34,71 @@ test("a deploy within one TTL spreads the shards over the new replicas", async (
     await runFor(1_000);
     expect(loadsOf(replicas)).toEqual([2, 2, 2]);
   }
+});
+
+test("two rollouts within one TTL spread the shards too", async () => {
+  const { start, startThree, loadsOf, runFor } = await openShards();
+  const replicas = await startThree(named(6));
+  await runFor(TTL_MS);
+  for (let i = 0; i < 6; i++) {
+    replicas.push(await start(named(6)));
+    await runFor(500);
+    replicas.shift()!.stop();
+    await runFor(1_000);
+    expect(loadsOf(replicas)).toEqual([2, 2, 2]);
+  }
+});
+
+test("a replica keeps its shards until a successor can wait for them", async () => {
+  const { stage, observer, start, running, loadsOf, runFor } = await openShards();
+  const old = await start(named(6));
+  await runFor(TTL_MS + 1_000);
+  const before = running();
+  const next = await start(named(6));
+  await runFor(1_000);
+  // The new replica is settled while it is paused, and then finds the store full. So it can enter no queue.
+  next.host.pause();
+  const { kvs } = await stage.settle(observer.get("locks/t/@replicas/", { prefix: true }));
+  const settled = kvs.map((kv) => kv.keyText().slice(-16));
+  const registration = encodeRegistration({ shards: new Set(), settled, hasRunForTtl: false });
+  await stage.settle(observer.put(`locks/t/@replicas/${"0".repeat(16)}`, registration));
+  const free = await stage.fill(observer);
+  next.host.resume();
+  await runFor(3 * TTL_MS);
+  expect(running()).toEqual(before);
+  await free();
+  await runFor(TTL_MS / 2);
+  expect(loadsOf([old, next])).toEqual([3, 3]);
+});
+
+test("a list that keeps changing moves no other shard, and one that stays spreads them after a TTL", async () => {
+  const { start, running, loadsOf, runFor } = await openShards();
+  const replicas = [await start(named(8)), await start([])];
+  await runFor(TTL_MS + 1_000);
+  const before = running();
+  for (let i = 0; i < 10; i++) {
+    replicas[1]!.setList(i % 2 === 0 ? named(8) : []);
+    await runFor(3_000);
+  }
+  replicas[1]!.setList(named(8));
+  await runFor(TTL_MS - 100);
+  expect(running()).toEqual(before);
+  await runFor(1_000);
+  expect(loadsOf(replicas)).toEqual([4, 4]);
+});
+
+test("an import writes the list only a few times", async () => {
+  const { stage, observer, start, runningShards, runFor } = await openShards();
+  const list = named(200).map((name) => name.padEnd(200, "x"));
+  const replica = await start([]);
+  for (let i = 1; i <= list.length; i++) {
+    await runFor(20);
+    replica.setList(list.slice(0, i));
+  }
+  await runFor(4_000);
+  expect(runningShards()).toEqual(list.toSorted());
+  const [registration] = (await stage.settle(observer.get("locks/t/@replicas/", { prefix: true }))).kvs;
+  expect(registration!.version).toBeLessThan(15);
 });
 
 test("a replica that has settled early, and leaves within its TTL, settles no other", async () => {
@@ -227,6 +293,8 @@ test("no cursor skips or goes back, and three TTLs after the last change, the li
     await runFor(TTL_MS / 2);
     if (live.length > 0) {
       expect(runningShards()).toEqual(named(count).sort());
+      // After a change of the lists, a shard stays for one TTL.
+      await runFor(TTL_MS);
       expectEven(loadsOf(live), count);
     }
     const { kvs } = await stage.settle(observer.get("cursors/", { prefix: true }));

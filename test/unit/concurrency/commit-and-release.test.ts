@@ -224,6 +224,16 @@ describe("the empty lease", () => {
       expect(await settle(Promise.all([keysOf(other), leasesOf(other)]))).toEqual([["a"], 0]);
     }
   });
+
+  test("delays a close() without a quorum by at most 200 ms", async () => {
+    const stage = await Stage.open(907);
+    const client = await closingClient(stage);
+    await stage.settle(withLock(client, "locks/a", (lock) => lock.commitAndRelease(op.put("a", "1"))));
+    for (const name of stage.cluster.names) stage.world.host(name).pause();
+    const startedAt = stage.now;
+    await stage.settle(client.close());
+    expect(stage.now - startedAt).toBeLessThan(201);
+  });
 });
 
 describe("a leader", () => {

@@ -136,3 +136,22 @@ test("a list stays if its iterable reuses it, or then yields a plain string", as
   stop.abort();
   await stage.settle(call);
 });
+
+test("of a burst of long lists, only the first and the last are read", async () => {
+  const { stage, observer, runFor } = await openShards();
+  Object.assign(observer.host, { warn() {} });
+  const [polled, read] = [new Set<string>(), [] as number[]];
+  function* list(i: number) {
+    read.push(i);
+    yield* Array<string>(SHARDS_MAX + 1).fill(`list${i}`);
+  }
+  async function* lists() {
+    for (let i = 0; i < 50; i++) yield list(i);
+  }
+  const stop = new AbortController();
+  const call = withShards(observer, "locks/t", lists(), (shard) => polled.add(shard), { signal: stop.signal });
+  await runFor(1_000);
+  expect([read, [...polled]]).toEqual([[0, 49], ["list49"]]);
+  stop.abort();
+  await stage.settle(call);
+});
