@@ -223,6 +223,7 @@ export class Client extends Keys implements ClientView, AsyncDisposable {
       closed: this.#closing,
       sessions: new OpenSessions(options.clock, warn),
       isFallingBack: () => this.#ttlWrites?.isFallingBack === true,
+      lostQuorumSince: (time) => this.#retries.lostQuorumSince(time),
       waitingLocks: options.waitingLocks,
       shardMetrics: () => this.#metrics.shards(),
       queueMetrics: (queue) => this.#metrics.jobs.of(queue),

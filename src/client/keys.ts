@@ -2,6 +2,7 @@
 
 import { type Abortable, withEitherSignal } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
+import type { StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
@@ -83,6 +84,8 @@ export interface ClientHost {
   readonly sessions: OpenSessions;
   /** Whether a put with a `ttl` has found that the cluster is an etcd. */
   readonly isFallingBack: () => boolean;
+  /** The error with which a member has reported a lost quorum since this time. Undefined if the quorum is back. */
+  readonly lostQuorumSince?: ((time: number) => StoreError | undefined) | undefined;
   /** Undefined if lock calls have no budget, as in a browser. */
   readonly waitingLocks?: WaitingLocks | undefined;
   readonly shardMetrics: () => ShardMetrics;

@@ -90,10 +90,17 @@ export class RetryLoop {
   readonly #waits = new Set<(error: StoreError) => void>();
   #waitingBytes = 0;
   #isClosed = false;
+  /** The latest response that has reported a lost quorum, unless a later one has shown a leader. */
+  #lostQuorum: { readonly error: StoreError; readonly at: number } | undefined;
 
   constructor(options: RetryLoopOptions) {
     this.#options = options;
     this.queue = new RetryQueue(options.clock);
+  }
+
+  /** See `ClientHost.lostQuorumSince`. */
+  lostQuorumSince(time: number): StoreError | undefined {
+    return this.#lostQuorum !== undefined && this.#lostQuorum.at >= time ? this.#lostQuorum.error : undefined;
   }
 
   /** Fails the calls that wait, and allows no more retries. */
@@ -168,6 +175,7 @@ export class RetryLoop {
 
   /** The result of a request that needs a leader shows that there is one. */
   #noteResult(request: Request): void {
+    if (this.#lostQuorum !== undefined && failsWithoutLeader(request)) this.#lostQuorum = undefined;
     if (this.queue.isLimited && failsWithoutLeader(request)) this.queue.release();
   }
 
@@ -193,6 +201,8 @@ export class RetryLoop {
   /** Notes what the error of an attempt says about the member, the write and its client session. */
   #noteError(attempts: Attempts, channel: Channel, error: unknown): void {
     if (shouldFailOver(error)) this.#options.route.failed(channel);
+    if (StoreError.is(error) && "missingMembers" in error.details)
+      this.#lostQuorum = { error, at: this.#options.clock.now() };
     if (isWrongMember(error)) attempts.rejectedBy = (attempts.rejectedBy ?? new Set()).add(channel);
     if (attempts.operation === undefined || !StoreError.is(error)) return;
     if (error.outcome === "unknown") attempts.wasUnknown = true;

@@ -36,6 +36,10 @@ class ClientRetryPolicy implements RetryPolicy {
     return isRetryable(error, this.#client);
   }
 
+  lostQuorumSince(time: number): StoreError | undefined {
+    return this.#client.host.lostQuorumSince?.(time);
+  }
+
   backoffMs(attempts: number): number {
     return withJitter(exponentialBackoff(50, attempts, MAX_BACKOFF_MS), this.#client.host.random.next());
   }

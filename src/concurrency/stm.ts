@@ -18,6 +18,7 @@ import {
 import { rejectYielding } from "../client/loops.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, type Op, op } from "../client/txn.ts";
+import { GRACE_MS } from "../lock-queue/waiter.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { Compare, DeleteRangeRequest, PutRequest } from "../protocol/requests.ts";
 import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
@@ -131,7 +132,12 @@ export async function stm<T>(
       names.map((name) => toByteString(prefix) + name),
     );
   using context = new ClientCallContext(client, { ...options, what: () => "the STM transaction" });
-  const call = { signal: context.signal, timeoutMs };
+  // A request outlasts the timeout briefly, because a member may report a lost quorum only then.
+  using requests = new ClientCallContext(client, {
+    signal: options.signal,
+    timeoutMs: timeoutMs && timeoutMs + GRACE_MS,
+  });
+  const call = { signal: requests.signal, timeoutMs };
   let known: Reads = new Map();
   let holdMs: number | undefined;
   let conflicts = 0;
@@ -147,8 +153,10 @@ export async function stm<T>(
       const startedAt = clock.now();
       const attempt = new Attempt(client, isolation, call, known);
       const run = await attempt.run(first, apply).catch((error: unknown) => {
-        throw context.ended === undefined ? error : forCaller(context.ended);
+        context.throwIfEnded();
+        throw error;
       });
+      context.throwIfEnded();
       holdMs ??= HOLD_MS + 2 * (clock.now() - startedAt);
       known = new Map();
       if (run !== undefined) {
@@ -176,13 +184,14 @@ export async function stm<T>(
   throw tooManyConflicts(maxAttempts);
 }
 
-function throwCommitError(error: unknown, { ended }: ClientCallContext): never {
+function throwCommitError(error: unknown, context: ClientCallContext): never {
   if (!StoreError.is(error)) throw error;
   // "applied" says that the transaction ran, but its conditions may have failed. Then nothing was written.
   const outcome = error.outcome === "applied" ? "unknown" : error.outcome;
+  const ended = context.explained(context.ended);
   if (ended === undefined) throw forCaller(error, outcome);
   // Only the error of the commit says whether something may have been written, so keep its outcome.
-  throw new StoreError(ended.code, { message: ended.message, outcome, cause: error });
+  throw new StoreError(ended.code, { message: ended.message, outcome, details: ended.details, cause: error });
 }
 
 function tooManyConflicts(attempts: number): StoreError {

@@ -29,6 +29,8 @@ export interface RetryPolicy {
   backoffMs(attempts: number): number;
   /** A step is no longer retried after this many milliseconds. Default: no limit. */
   readonly retryTimeoutMs?: number | undefined;
+  /** See `ClientHost.lostQuorumSince`. */
+  lostQuorumSince?(time: number): StoreError | undefined;
 }
 
 /** Declare it with `using`, so that its timer and its listeners are removed. */
@@ -44,6 +46,8 @@ export class CallContext implements Disposable {
   #hasSucceeded = false;
   /** Why the last attempt of a step has failed. Undefined after a success. */
   #failure: unknown;
+  /** Set if the timeout has ended the context. */
+  #newTimeoutError: (() => StoreError) | undefined;
 
   /**
    * If an owner signal aborts, the context is cancelled with its reason, or with `CANCELLED` if that reason is not a
@@ -55,7 +59,12 @@ export class CallContext implements Disposable {
       .filter((one) => one !== undefined)
       .map((one) => onceAborted(one, () => this.#cancel(one.reason, one !== signal)));
     if (timeoutMs !== undefined) {
-      this.#timer = policy.clock.after(timeoutMs, () => this.end(this.#timeoutError(what, timeoutMs)));
+      const startedAt = policy.clock.now();
+      this.#timer = policy.clock.after(timeoutMs, () => {
+        if (this.ended !== undefined) return;
+        this.#newTimeoutError = () => this.#timeoutError(what, timeoutMs, startedAt);
+        this.end(this.#newTimeoutError());
+      });
     }
   }
 
@@ -64,11 +73,24 @@ export class CallContext implements Disposable {
   }
 
   /** Without the last failure, an unreachable cluster would look like a busy lock. */
-  #timeoutError(what: ContextOptions["what"], timeoutMs: number): StoreError {
+  #timeoutError(what: ContextOptions["what"], timeoutMs: number, startedAt: number): StoreError {
     if (what === undefined) return new StoreError("DEADLINE_EXCEEDED");
-    const cause = this.#failure;
+    // The client retries a request by itself, so an attempt that is still in flight has not reported its failures.
+    const lostQuorum = this.#policy.lostQuorumSince?.(startedAt);
+    const cause = lostQuorum ?? this.#failure;
     const why = cause === undefined ? "" : `: ${bareMessageOf(cause)}`;
-    return new StoreError("DEADLINE_EXCEEDED", { message: timedOut(what(), timeoutMs) + why, cause });
+    const message = timedOut(what(), timeoutMs) + why;
+    return new StoreError("DEADLINE_EXCEEDED", { message, cause, details: lostQuorum?.details });
+  }
+
+  /**
+   * A member may report a lost quorum only at the timeout of a request, and so just after that of the context. Call this
+   * after the wait for that response. Returns the error of the context's timeout with that cause, or else `error`.
+   */
+  explained<E>(error: E): E | StoreError {
+    if (!StoreError.is(error, "DEADLINE_EXCEEDED") || this.#newTimeoutError === undefined) return error;
+    const latest = this.#newTimeoutError();
+    return "missingMembers" in latest.details ? (forCaller(latest, error.outcome) as StoreError) : error;
   }
 
   /** Aborts when the context is cancelled. */
@@ -86,7 +108,7 @@ export class CallContext implements Disposable {
   }
 
   throwIfEnded(): void {
-    if (this.ended !== undefined) throw forCaller(this.ended);
+    if (this.ended !== undefined) throw forCaller(this.explained(this.ended));
   }
 
   /** Only the first call has an effect. */

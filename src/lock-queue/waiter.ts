@@ -166,7 +166,9 @@ export abstract class Waiter {
       this.left = this.leave(error);
       const { graceMs, sessions } = this.#host;
       const hasLeft = await awaitCleanup({ clock: context.clock, graceMs, sessions }, this.left, context.cancellation);
-      throw isQueueKeyLost(error) ? error : forCaller(error, hasLeft === true ? "rejected" : "unknown");
+      throw isQueueKeyLost(error)
+        ? error
+        : forCaller(context.explained(error), hasLeft === true ? "rejected" : "unknown");
     }
   }
 

@@ -32,6 +32,7 @@ const ruleIn =
 const atClose = ruleIn("test/robustness/simulation/running-locks.test.ts");
 const mutex = ruleIn("test/unit/concurrency/mutex.test.ts");
 const config = ruleIn("test/unit/concurrency/config-watcher.test.ts");
+const timeout = ruleIn("test/unit/concurrency/call-context.test.ts");
 const election = ruleIn("test/unit/concurrency/election.test.ts");
 
 /** Breaks a rule of `withShards`. */
@@ -138,6 +139,18 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     "the result of a type guard replaces the value",
     { in: "reader", find: "value !== input", replace: "false" },
     "fails the call",
+  ),
+  timeout(
+    "timeout-hides-quorum",
+    "the timeout of a lock call or an STM does not name a lost quorum",
+    { in: "CallContext.#timeoutError", find: "this.#policy.lostQuorumSince?.(startedAt)", replace: "undefined" },
+    "names a lost quorum",
+  ),
+  timeout(
+    "timeout-blames-quorum",
+    "a timeout names a quorum that is back",
+    { in: "RetryLoop.#noteResult", find: "this.#lostQuorum = undefined", replace: "void 0" },
+    "names a lost quorum",
   ),
   commit("unfenced", "commitAndRelease has no condition", {
     in: "SharedLockHandle.#commitIfOwner",

@@ -4,11 +4,13 @@ import type { Client } from "../../../src/client/client.ts";
 import { ClientCallContext } from "../../../src/concurrency/call-context.ts";
 import { Election } from "../../../src/concurrency/election.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import { acquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock, tryAcquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { acquireReadLock } from "../../../src/concurrency/shared-lock.ts";
-import { failure, member } from "../../support/lock-member.ts";
+import { stm } from "../../../src/concurrency/stm.ts";
+import { inProcessClient } from "../../support/in-process-client.ts";
+import { failure, member, Stage } from "../../support/lock-member.ts";
 
 describe("the error of a timeout", () => {
   const soon = { timeoutMs: 20 };
@@ -77,5 +79,40 @@ describe("an idempotent step", () => {
     );
     expect(error).toMatchObject({ code: "NO_SPACE", outcome: "unknown" });
     expect(attempts).toBe(2);
+  });
+});
+
+describe.each(["remote", "embedded"])("a %s client", (kind) => {
+  const increment = (client: Client, timeoutMs: number) =>
+    stm(client, async (tx) => tx.put("n", `${await tx.getText("n")}1`), { timeoutMs });
+
+  test.each<[string, (client: Client, session: Session) => Promise<unknown>]>([
+    ["stm", (client) => increment(client, 20_000)],
+    ["stm with a short timeout", (client) => increment(client, 2_000)],
+    ["stm that only writes", (client) => stm(client, (tx) => tx.put("n", ""), { timeoutMs: 2_000 })],
+    ["tryAcquireLock", (client) => tryAcquireLock(client, "locks/a")],
+    ["Mutex.tryLock", (_, session) => new Mutex(session, "locks/a").tryLock()],
+    ["withLock", (client) => withLock(client, "locks/a", () => {}, { timeoutMs: 8_000 })],
+  ])("names a lost quorum in the error of %s, but not once it is back", async (_, call) => {
+    const stage = await Stage.open(471);
+    const [survivor, ...lost] = stage.cluster.names;
+    const client =
+      kind === "remote"
+        ? (await stage.client()).client
+        : inProcessClient({ ...stage.world.host("app").boot(), channel: stage.cluster.server(survivor!)!.channel() });
+    const session = await stage.settle(Session.open(client, { ttl: 600 }));
+    for (const name of lost) stage.cluster.kill(name, "process");
+    await stage.world.runFor(10_000);
+    const { message, details } = await stage.failure(call(client, session));
+    expect([message, details]).toEqual([expect.stringContaining("quorum"), { missingMembers: lost.join(", ") }]);
+
+    const waiting = failure(
+      new ClientCallContext(client, { timeoutMs: 30_000, what: () => "the step" }).until(new Promise(() => {})),
+    );
+    await stage.failure(client.get("n"));
+    for (const name of lost) stage.cluster.start(name);
+    await stage.cluster.ready();
+    await stage.settle(client.get("n"));
+    expect((await stage.settle(waiting)).message).toBe("quorate: the step has timed out after 30000 ms");
   });
 });
