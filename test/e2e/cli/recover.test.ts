@@ -1,6 +1,6 @@
 /** `quorate recover`, on replicas with worker threads. */
 import { spawn, spawnSync } from "node:child_process";
-import { chownSync, cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { chownSync, cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { stripVTControlCharacters } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
@@ -75,6 +75,27 @@ test("goes back through the target of a process without a port, only with --yes,
   expect(await client.getText("key")).toBeUndefined();
   expect((await goTo(revision, "--yes")).stdout).toContain(`again with --to ${revision + 1}\n`);
   expect(await client.getText("key")).toBe("kept");
+});
+
+test("an old directory that returns saves its last write, and `snapshot restore` reads that", async () => {
+  const root = temporaryDir();
+  const url = `file:${root}/target`;
+  const open = (dir: string) =>
+    openNode({ dir: join(root, dir), backup: { url, intervalMs: 3_600_000 }, autopilot: { closeTimeoutMs: 0 } });
+  const old = await open("old");
+  await expect.poll(() => listBackups(url), { timeout: 60_000 }).not.toEqual([]);
+  const { revision } = (await old.client().put("key", "lost")).header;
+  await old.close();
+  // As after a crash before the upload.
+  const later = (await listBackups(url)).filter((backup) => backup.revision === revision);
+  for (const backup of later) rmSync(backup.url.slice("file:".length));
+  await (await open("new")).recover();
+  await open("old");
+  const name = `lost/g1-r${revision}.snap`;
+  await expect.poll(() => existsSync(join(root, "target", name)), { timeout: 60_000 }).toBe(true);
+  const dir = join(root, "lost-keys");
+  expect(await quorate(["snapshot", "restore", `${url}/${name}`, "--data-dir", dir])).toMatchObject({ code: 0 });
+  expect(await (await openNode({ dir })).client().getText("key")).toBe("lost");
 });
 
 test("after a restore of the volume, the commands of the guide save its data, and go on with the backups", async () => {

@@ -172,6 +172,18 @@ export class Cluster {
     await this.#addMachine();
   }
 
+  /** All machines lose their power at once, and boot again with their disks. Returns once each pod has restarted. */
+  async rebootMachines(): Promise<void> {
+    const before = await this.pods();
+    this.note("all machines reboot");
+    await Promise.all(this.machines.map((machine) => machine.halt()));
+    await Promise.all(this.machines.map((machine) => machine.boot(join(this.folders.logs, `${machine.name}.log`))));
+    await until("each pod has restarted", async () => {
+      const pods = await this.pods();
+      return before.every((old) => pods.some(({ uid, restarts }) => uid === old.uid && restarts > old.restarts));
+    });
+  }
+
   /** Drops the pods' packets for this port during `act`, as a wrong NetworkPolicy does. With `ip`, only those from and to that pod. */
   async withBlockedPort(port: number, act: () => Promise<void>, ip: string = "0.0.0.0/0"): Promise<void> {
     const onAll = (command: string) => Promise.all(this.machines.map((machine) => machine.nft(command)));

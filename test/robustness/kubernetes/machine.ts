@@ -128,14 +128,16 @@ export class Machine {
     this.#child = child;
     await Promise.race([once(child.stdout!, "data"), once(child, "exit")]);
     await sh(`ip link add ${this.name} up master switch type veth peer name eth0 netns ${child.pid}
-      ip route add ${subnet} via ${address}`);
+      ip route replace ${subnet} via ${address}`);
     child.stdin!.end("\n");
   }
 
   /** As in a power loss, no connection is closed. */
   async halt(): Promise<void> {
     await sh(`ip link del ${this.name}`);
+    const exited = once(this.#child!, "exit");
     this.#child!.kill("SIGKILL");
+    await exited;
   }
 
   /** Runs a command of nftables on this machine. */

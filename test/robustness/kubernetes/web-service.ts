@@ -1,5 +1,5 @@
 /** The two manifests of examples/web-service. */
-import { equal, notEqual, ok } from "node:assert/strict";
+import { equal, fail, notEqual, ok } from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { type IncomingMessage, request } from "node:http";
@@ -182,6 +182,32 @@ async function deletePodsWithoutQuorum(cluster: Cluster): Promise<void> {
   });
 }
 
+/** No operator acts. */
+async function rebootAllNodes(cluster: Cluster): Promise<void> {
+  await cluster.rebootMachines();
+  await settled(cluster, 3);
+}
+
+/** The nodes of both followers die, and their pods stay in DNS. Only the leader is sure to have all acknowledged writes. */
+async function loseTwoNodes(cluster: Cluster): Promise<void> {
+  await assertOneVoterPerNode(cluster);
+  const { name: POD } = await leaderOf(cluster);
+  const dead = (await cluster.pods()).filter(({ name }) => name !== POD);
+  await Promise.all(dead.map(({ node }) => cluster.replaceMachine(node!)));
+  const refusal = await cluster.run(commandsOf(KUBERNETES_PAGE, "## Commands in a pod", { POD })).then(fail, String);
+  const [, ADDRESSES = fail(refusal)] = /--gone ([^`]+)`/.exec(refusal) ?? [];
+  equal(
+    ADDRESSES,
+    dead
+      .map(({ ip }) => `ws://${ip}:7401`)
+      .sort()
+      .join(),
+  );
+  await cluster.run(commandsOf(KUBERNETES_PAGE, "If the nodes of two voters are dead", { POD, ADDRESSES }));
+  for (const { node } of dead) await cluster.run(commandsOf(KUBERNETES_PAGE, "## A dead node", { NODE: node! }));
+  await settled(cluster, 3);
+}
+
 async function changeManifest(cluster: Cluster, after: string): Promise<void> {
   await cluster.run(`cd ${EXAMPLE}\n${commandsOf(KUBERNETES_PAGE, after)}`);
   await assertOneVoterPerNode(cluster);
@@ -225,6 +251,8 @@ export const DEPLOYMENT: Suite = {
       const flags = await until("the flags are readable", () => call<object>("GET", "http://web/flags"));
       ok("last-write" in flags, "the recovery has lost the last write");
     },
+    reboot: rebootAllNodes,
+    "two-dead-nodes": loseTwoNodes,
     placement: (cluster) => checkPlacement(cluster, "kubernetes.yaml"),
   },
   limits: {
@@ -233,6 +261,8 @@ export const DEPLOYMENT: Suite = {
     "crashing-release": outage(90),
     "crashing-release-of-eight": outage(150),
     "pods-deleted-without-quorum": outage(180),
+    reboot: outage(150),
+    "two-dead-nodes": outage(240),
   },
 };
 
@@ -299,6 +329,7 @@ export const STATEFULSET: Suite = {
       await changeManifest(cluster, "From the StatefulSet to the Deployment");
       await changeManifest(cluster, "From the Deployment to the StatefulSet");
     },
+    reboot: rebootAllNodes,
     placement: (cluster) => checkPlacement(cluster, "statefulset.yaml"),
   },
   limits: {
@@ -307,5 +338,6 @@ export const STATEFULSET: Suite = {
     "voters-removed-in-an-outage": outage(120),
     "new-secret": outage(60),
     "pods-deleted-without-quorum": outage(150),
+    reboot: outage(150),
   },
 };

@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { listBackups } from "../../../src/index.ts";
+import { LOST, urlOf } from "../../../src/base/backup-names.ts";
+import { listBackups, snapshotStatus } from "../../../src/index.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import type { StoreName, StoreServer } from "../../support/store-server.ts";
 import { keepBusy, startMore, stopAll } from "./events.ts";
@@ -50,9 +51,16 @@ function untilAdvised(platform: Platform, replicas: readonly Replica[]): Promise
 }
 
 /** Waits until the replicas ask for the command, and runs it. Returns what it has printed. */
-async function recover(platform: Platform, replicas: readonly Replica[], usesUrl = false): Promise<string> {
+async function recover(
+  platform: Platform,
+  replicas: readonly Replica[],
+  usesUrl = false,
+  ...flags: readonly string[]
+): Promise<string> {
   await untilAdvised(platform, replicas);
-  const output = await (usesUrl ? platform.recoverThroughTarget() : platform.recover(replicas.at(-1)!));
+  const output = await (usesUrl
+    ? platform.recoverThroughTarget(...flags)
+    : platform.recover(replicas.at(-1)!, ...flags));
   show(output);
   await platform.until("they are ready", () => replicas.every((replica) => platform.ready.includes(replica)));
   return output;
@@ -253,15 +261,18 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: StoreName) => 
       const old = [leader, platform.voters.find((voter) => voter !== leader)!];
       const others = platform.replicas.filter((replica) => !old.includes(replica));
       const put = async (flag: string): Promise<number> => (await leader.call("PUT", `/flags/${flag}`, "true")).status;
-      await step("a partition cuts two voters off. They go on, while the others are recovered", async () => {
+      await step("a partition cuts two voters off. They go on, while a wrong --gone recovers the others", async () => {
         const requireOlderWrites = acknowledgedSoFar(run);
         await run.progress();
         load.mayFail = true;
         platform.isolate(old);
         await untilAdvised(platform, others);
+        const refusal = await platform.recover(others.at(-1)!).then(assert.fail, String);
+        const [, gone = assert.fail(refusal)] = /--gone ([^`]+)`/.exec(refusal) ?? [];
+        assert.equal(gone.split(",").length, old.length);
         // The old voters have acknowledged the deposits that were in flight. Only the recovery may lose those.
         load.mayGoBack = true;
-        await recover(platform, others);
+        await recover(platform, others, false, "--gone", gone);
         await requireOlderWrites(others[0]!);
         assert.equal(await put("lost"), 200);
       });
@@ -277,6 +288,14 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: StoreName) => 
         assert.equal(await put("kept"), 200);
         await platform.until("its write is everywhere", () => hasFlags(others[0]!, ["kept"]));
         assert.equal((await newestBackup(server))!.generation, 2);
+      });
+      await step("the target has the write that the recovery lacks", async () => {
+        const target = await openBackupUrl(server.urlOf("web"));
+        const { signal } = new AbortController();
+        const [name, ...more] = await target.list(LOST, signal);
+        assert.deepEqual(more, []);
+        assert.ok((await snapshotStatus(urlOf(server.urlOf("web"), name!))).revision > 1);
+        assert.ok((await buffer((await target.get(name!, signal))!)).includes("flags/lost"));
       });
     },
     (platform) => platform.useProxies(),
