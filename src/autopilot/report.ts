@@ -61,13 +61,13 @@ export interface ClusterView {
    */
   readonly origin?: Origin | undefined;
   /**
-   * This member, or another voter, has passed the rollback check: the newest backup is from the cluster's own log, so
-   * the disks were not restored from old copies.
+   * This member has followed a leader since its start. So the cluster's disks are neither restored nor copies, and a
+   * voter with such a log needs no backup target to stand for election.
    */
   readonly hasPassedRollbackCheck?: boolean | undefined;
   /**
-   * Set if the rollback check has stopped this member, because the backups have writes that its disk has lost. See
-   * `Generation.rolledBackTo`.
+   * Set if this member serves nobody, because the backups have writes that the voters' disks lack, or because its disk
+   * is a copy. See `Generation.rolledBackTo`.
    */
   readonly rolledBackTo?: number | undefined;
   /** This member has no leader, and was the last leader that it knows of. So the uploads of its last term are its own. */

@@ -161,6 +161,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       // A leader that has lost its quorum steps down only after a moment, but it already cannot commit.
       const voters = all.filter(({ member }) => !member.isLearner);
       const isLost = voters.filter((voter) => running.includes(voter)).length < majority(voters.length);
+      const [reason] = responding.flatMap(({ waitReason }) => waitReason ?? []);
+      if (reason !== undefined) return [{ command: STATUS, action: `The replicas say: ${reason}.` }];
       return once(responding.length > 0 && (isLost || responding.every(({ now }) => now.isLeaderless === 1)), START);
     },
   },
@@ -544,7 +546,7 @@ export function checkHealth(
     ([id, { severity, limit, text, action, autopilotAction, podAction, podNote, note, find }]) =>
       find({ all: members, responding, running, revision }, limit).map((found) => {
         const { member, placeholders = {} } = found;
-        const isAutomatic = hasAutopilot && autopilotAction !== undefined;
+        const isAutomatic = hasAutopilot && autopilotAction !== undefined && found.action === undefined;
         const usual: Case = isAutomatic ? { command: STATUS } : found;
         const { command, runOnMember } = isInPod && !isLocal ? inPod(usual) : usual;
         const ownAction = found.action ?? (isInPod ? podAction : undefined) ?? action;

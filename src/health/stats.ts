@@ -165,6 +165,8 @@ export interface MemberStats {
   readonly member: Member;
   /** Why the member did not respond. If set, all fields below are empty. */
   readonly error?: string | undefined;
+  /** With the autopilot: what the start of the cluster waits for, or why it is refused. As in `node.status.reason`. */
+  readonly waitReason?: string | undefined;
   /** The release of quorate that the member runs. */
   readonly version: string;
   /** The leader that the member follows, or itself. */
@@ -196,8 +198,9 @@ export function withNames(names: readonly string[], values: readonly number[]): 
 
 /** Converts the arrays of numbers in a response to objects with named fields. */
 export function decodeMemberStats({ members }: StatsResult): MemberStats[] {
-  return members.map(({ names, now, samples, ...rest }) => ({
+  return members.map(({ names, now, samples, error, ...rest }) => ({
     ...rest,
+    ...(error !== undefined && (now.length === 0 ? { error } : { waitReason: error })),
     now: now.length === 0 ? undefined : withNames(names, now),
     samples: samples.map((sample) => withNames(names, sample)),
   }));

@@ -235,6 +235,7 @@ export interface PeerStats {
  */
 export interface WireStats {
   readonly member: Member;
+  /** Why the member did not respond. If it has sent its stats, this is its `waitReason` instead. */
   readonly error?: string | undefined;
   readonly version: string;
   readonly leader?: MemberId | undefined;

@@ -13,6 +13,7 @@ import type { Options as LockOptions } from "./lock-queue.ts";
 import { open } from "./open.ts";
 import { RAFT_CASES } from "./raft-cases.ts";
 import type { Options as RequestsOptions } from "./recovery-requests.ts";
+import type { Options as RestoredOptions } from "./restored-disks.ts";
 import type { Model } from "./search.ts";
 import type { Options as SharedOptions } from "./shared-locks.ts";
 import type { Budget as SupersededBudget } from "./superseded-generations.ts";
@@ -69,6 +70,9 @@ const generations = (options: GenerationsOptions) => async (): Promise<Model> =>
 
 const superseded = (budget: SupersededBudget) => async (): Promise<Model> =>
   new (await import("./superseded-generations.ts")).SupersededModel(budget);
+
+const restored = (options: RestoredOptions) => async (): Promise<Model> =>
+  new (await import("./restored-disks.ts")).RestoredDisksModel(options);
 
 const requests = (options: RequestsOptions) => async (): Promise<Model> =>
   new (await import("./recovery-requests.ts")).RequestsModel(options);
@@ -597,6 +601,43 @@ export const CASES: readonly Case[] = [
     what: "a leader goes back in time, and its writes overtake the clock meanwhile",
     model: generations({ start: "running", clock: "slow", budget: { write: 3, backup: 1, back: 1 } }),
     worlds: 5_947,
+  },
+  {
+    name: "autopilot/restored-disk",
+    what: "the disk of a single voter is restored, also during an outage of the target. It crashes, and reboots",
+    model: restored({
+      voters: "one",
+      hasTarget: true,
+      budget: { write: 1, backup: 2, restore: 1, crash: 1, reboot: 1, outage: 1 },
+    }),
+    worlds: 9_069,
+  },
+  {
+    name: "autopilot/restored-voters",
+    what: "two or three voters are restored, also during an outage of the target. One reboots, and one gives up waiting",
+    model: restored({
+      voters: "three",
+      hasTarget: true,
+      budget: { write: 1, backup: 1, restore: 1, reboot: 1, outage: 1, timeout: 1 },
+    }),
+    worlds: 62_025,
+    long: true,
+  },
+  {
+    name: "autopilot/restored-without-target",
+    what: "two or three voters without a target are restored, and two crash",
+    model: restored({ voters: "three", hasTarget: false, budget: { write: 1, restore: 1, crash: 2 } }),
+    worlds: 3_684,
+  },
+  {
+    name: "autopilot/copy",
+    what: "a copy of a running voter starts. There are two crashes and a reboot, of either one",
+    model: restored({
+      voters: "copy",
+      hasTarget: true,
+      budget: { crash: 2, reboot: 1 },
+    }),
+    worlds: 11_579,
   },
   {
     name: "autopilot/generations",

@@ -9,6 +9,7 @@ import { BACKUP_MUTANTS } from "./mutants/backup.ts";
 import { CLI_MUTANTS } from "./mutants/cli.ts";
 import { CLIENT_MUTANTS } from "./mutants/client.ts";
 import { CONCURRENCY_MUTANTS } from "./mutants/concurrency.ts";
+import { ELECTION_MUTANTS } from "./mutants/election.ts";
 import { EMBED_MUTANTS } from "./mutants/embed.ts";
 import { KV_MUTANTS } from "./mutants/kv.ts";
 import { LEASE_MUTANTS } from "./mutants/lease.ts";
@@ -31,6 +32,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CLI_MUTANTS,
   ...CLIENT_MUTANTS,
   ...CONCURRENCY_MUTANTS,
+  ...ELECTION_MUTANTS,
   ...EMBED_MUTANTS,
   ...KV_MUTANTS,
   ...LEASE_MUTANTS,

@@ -149,6 +149,7 @@ const PURE_PATHS = [
   "src/backup/retention.ts",
   "src/backup/rollback.ts",
   "src/replica/bootstrap-rules.ts",
+  "src/replica/election-rules.ts",
   "src/replica/facts.ts",
   "src/replica/generations/generations.ts",
   "src/replica/readiness.ts",

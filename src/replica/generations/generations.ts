@@ -315,7 +315,12 @@ export function recoveryOf(
   const rollback = rollbackOf(survivors);
   // Replicas with restored disks look newer than they are, because elections have raised their term. So prefer the
   // backups, unless no usable backup reaches even the revision to which the disks were restored.
-  const prefersBackup = rollback !== undefined && (contents?.backups[0]?.revision ?? 0) >= rollback.from;
+  const [backup] = contents?.backups ?? [];
+  // Disks that have elected nobody look as old as they are. A standby that has kept its disk may then be the newest.
+  const looksNewer = ({ position, rolledBackTo }: Source): boolean =>
+    rolledBackTo !== undefined && newestFirst(position, backup!) <= 0;
+  const prefersBackup =
+    rollback !== undefined && (backup?.revision ?? 0) >= rollback.from && survivors.some(looksNewer);
   const isOutranked = ({ replica, position }: Source): boolean =>
     prefersBackup && replica !== undefined && position.generation === rollback.generation && !position.isSealed;
   const [newest] = all.filter((each) => !isOutranked(each)).sort((a, b) => newestFirst(a.position, b.position));

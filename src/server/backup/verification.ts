@@ -105,14 +105,17 @@ export class Verification {
 
   /**
    * Finds the chain that an earlier leader has left, and that ends with the newest backup. That leader has read back
-   * all of it, except perhaps the last object, which this method reads. Undefined if there is no such chain.
+   * all of it, except perhaps the last object, which this method reads. Undefined if there is no such chain, or if it ends
+   * with another `stateHash`: a copy of the cluster may have had a leader of the same term.
    */
-  async inheritedChain(contents: Contents): Promise<readonly Backup[] | undefined> {
+  async inheritedChain(contents: Contents, stateHash: string | undefined): Promise<readonly Backup[] | undefined> {
     const { catalog } = this.#context.guard;
     const last = contents.backups[0]!;
     let first: string | undefined;
     if (last.log !== undefined) {
       const object = await catalog.readLog(last).catch(ignoreCorruption);
+      const theirs = object?.entries.at(-1)?.stateHash;
+      if (stateHash !== undefined && theirs !== undefined && theirs !== stateHash) return undefined;
       first = object?.verifiedFrom;
       if (object !== undefined && object.snapshotVersion !== "") {
         this.#writer = { name: object.verifiedFrom, version: object.snapshotVersion };

@@ -45,7 +45,7 @@ export interface MetricSources {
   /** Whether the member has had no leader for a few election timeouts. */
   readonly isLeaderless: () => boolean;
   readonly listeners: ListenerMetrics;
-  readonly autopilot?: { status(): AutopilotStatus | undefined } | undefined;
+  readonly autopilot?: { status(): AutopilotStatus | undefined; waitReason(): string | undefined } | undefined;
 }
 
 /** A number, or a sample for each set of labels. */

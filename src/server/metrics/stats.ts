@@ -111,6 +111,7 @@ export class StatsCollector implements RaftHostObserver {
     const isLocal = hostsOf({ member }).every(isLoopback);
     const stats: WireStats = {
       member,
+      error: this.#options.autopilot?.waitReason(),
       version: VERSION,
       leader: soft.leader,
       clockAheadMs: 0,

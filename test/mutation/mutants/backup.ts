@@ -225,8 +225,8 @@ export const BACKUP_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "waits-for-each-old-overlap",
-    what: "each old object that hangs delays a start",
-    edits: [{ in: "Catalog.#strayBefore", find: "wastedMs >= CALL_TIMEOUT_MS", replace: "false" }],
+    what: "an old object that hangs hides the history in an older one",
+    edits: [{ in: "Catalog.#strayBefore", find: "strays.find((each) => each !== undefined)", replace: "strays[0]" }],
     probe: { kind: "rule", file: "test/unit/backup/histories.test.ts", name: "only once" },
   },
   backup(

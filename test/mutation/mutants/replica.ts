@@ -725,13 +725,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "recovers-old-disks",
     "`recover` takes the restored replicas",
     { in: "recoveryOf", find: "!isOutranked(each)", replace: "true" },
-    "at.*a replica.*takes the backups",
-  ),
-  rollback(
-    "goes-on-from-seal",
-    "replicas that have served go on from a seal, and repeat their tokens",
-    { in: "continueAfterSeal", find: "member?.mayHaveServedUnchecked === true", replace: "false" },
-    "from a seal.*ahead of",
+    "prefers the backups",
   ),
   backup(
     "recovers-from-newer-target",

@@ -14,7 +14,6 @@ import {
   ROUTER,
   reads,
   recovered,
-  rollback,
   sim,
   skip,
   standby,
@@ -745,24 +744,6 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "unaryHandler", find: '"waits") || service.isDelayed(request)', replace: '"waits") || true' }],
     probe: { kind: "rule", file: "test/unit/server/etcd-listener.test.ts", name: "only while it is held" },
   },
-  rollback(
-    "serves-at-once",
-    "clients do not wait for the check",
-    { in: "StartDelay.delays", find: "NEVER_HELD.has(request.kind)", replace: "true" },
-    "serve no request",
-  ),
-  rollback(
-    "serves-at-election",
-    "a write that waits for a quorum does not wait for the check",
-    { in: "StartDelay.#holdsOthers", find: "this.#check.awaitsLeader", replace: "false" },
-    "waited long for the quorum",
-  ),
-  rollback(
-    "reorders-writes",
-    "a later write overtakes one that has waited for the check",
-    { in: "StartDelay.delays", find: "this.#holdsOthers || this.#others.size > 0", replace: "this.#holdsOthers" },
-    "keep their order",
-  ),
   {
     id: "e-compacted-revision-unsplit",
     what: "the revision of the last compaction is sent in one message, however large it is",

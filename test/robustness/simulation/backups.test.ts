@@ -335,10 +335,9 @@ test.each([false, true])(
     rig.replicas.kill("a");
     corrupt(rig, nameOf(unverified!));
     // The next leader cannot continue the chain, because it misses too much of the log.
-    rig.world.backupTarget.fault = "down";
     await rig.start(["a"]);
-    // Its clients wait for the rollback check.
-    await rig.ready(3_000);
+    await rig.until(() => rig.replicas.leader !== undefined, 3_000);
+    rig.world.backupTarget.fault = "down";
     await overwrite(rig, 40);
     rig.world.host("a").drift.jumpWall(DAY_MS);
     if (fails) failOnce.add(nameOf(unverified!));

@@ -55,7 +55,7 @@ describe("a bootstrap by the target", () => {
     expect((await rig.put(founder!, "1")).header.revision).toBe(2);
   });
 
-  test("a first start waits for the target, and a restart with data does not", async () => {
+  test("a first start waits for the target, and so does a restart of all voters", async () => {
     const rig = setUp(2, withBackup());
     rig.world.backupTarget.fault = "down";
     await rig.start(THREE);
@@ -66,7 +66,9 @@ describe("a bootstrap by the target", () => {
     killAll(rig);
     rig.world.backupTarget.fault = "hanging";
     await rig.start(THREE);
-    await rig.ready(8_000);
+    await expectWaiting(rig, /waiting for the backup target.*no response/);
+    rig.world.backupTarget.fault = undefined;
+    await rig.ready(25_000);
     expect(await rig.get("a")).toBe("1");
   });
 
@@ -326,6 +328,8 @@ describe("a clean stop of all replicas", () => {
     const rig = await started(21, THREE, withBackup());
     rig.world.backupTarget.fault = fault;
     await closeAll(rig, 25_000);
+    // The start must list the target, but needs no room there.
+    rig.world.backupTarget.fault = "full";
     await rig.start(THREE);
     await rig.ready(5_000);
     expect(await rig.get("a")).toBe("1");

@@ -4,9 +4,9 @@ import { Catalog } from "../../../src/backup/catalog.ts";
 import { chainAt, mergeable, restorable } from "../../../src/backup/chain.ts";
 import { nameOf } from "../../../src/backup/names.ts";
 import { BACKUP_FAILED, silent } from "../../../src/platform/log.ts";
+import { NO_ELECTION } from "../../../src/replica/election-gate.ts";
 import { recoverThroughTarget } from "../../../src/replica/recovery/requests.ts";
 import type { RecoveryRequest } from "../../../src/replica/status.ts";
-import { INCONCLUSIVE } from "../../../src/server/backup/rollback-check.ts";
 import { ROLLED_BACK } from "../../../src/state-machine/generation-errors.ts";
 import { backupsOf, corrupt, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { FOUR, followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
@@ -102,7 +102,7 @@ async function valueAfterCleanStop(rig: Rig): Promise<string | undefined> {
 }
 
 function expectNoComplaint({ warnings, infos, replicas }: Rig): void {
-  const complaints = [ROLLED_BACK, INCONCLUSIVE, BACKUP_FAILED, "a backup is", "old backup", "two histories"];
+  const complaints = [ROLLED_BACK, NO_ELECTION, BACKUP_FAILED, "a backup is", "old backup", "two histories"];
   expect([...warnings, ...infos].filter((line) => complaints.some((each) => line.includes(each)))).toEqual([]);
   expect(replicas.failures).toEqual([]);
 }

@@ -567,10 +567,11 @@ describe("a target", () => {
     await rig.ready();
     rig.replicas.withoutTarget.add("x");
     await rig.start(["x"]);
-    await rig.put("x", "fork");
+    await expect(rig.put("x", "fork")).rejects.toMatchObject({ outcome: "rejected" });
     rig.replicas.withoutTarget.clear();
     await rig.world.runFor(6_500);
     expect([serving(rig), await rig.get("a")]).toEqual([["a"], "1"]);
+    expect(rig.stateOf("x").reason).toContain("has started again without this replica");
     await expect(rig.put("x", "again")).rejects.toMatchObject({ outcome: "rejected" });
     expect(await filesOf(rig, "x")).toContain("wal");
   });

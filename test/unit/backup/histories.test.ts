@@ -133,17 +133,19 @@ function forkedBeforeRetries() {
   return { ...rig, later: later.map(nameOf), state: rig.snapshot(80) };
 }
 
-test.for(["hang", "fail after five seconds"])("old objects that %s delay the comparison only once", async (fault) => {
-  const { world, faults, warnings, later, state, otherOf } = forkedBeforeRetries();
-  faults.get = (name) => {
-    if (!later.includes(name)) return undefined;
-    if (fault === "hang") return new Promise(() => {});
-    return sleep(world.clock, 5_000).then(() => Promise.reject(new Error("archived")));
-  };
-  expect(await otherOf(state)).toBeUndefined();
-  expect(world.clock.now()).toBeLessThan(20_000);
-  expect(warnings.at(-1)).toContain("gave up comparing");
-});
+test.for(["hang", "fail after five seconds"])(
+  "old objects that %s delay the comparison only once, and hide no history",
+  async (fault) => {
+    const { world, faults, later, other, state, otherOf } = forkedBeforeRetries();
+    faults.get = (name) => {
+      if (!later.includes(name)) return undefined;
+      if (fault === "hang") return new Promise(() => {});
+      return sleep(world.clock, 5_000).then(() => Promise.reject(new Error("archived")));
+    };
+    expect(await otherOf(state)).toEqual(other);
+    expect(world.clock.now()).toBeLessThan(20_000);
+  },
+);
 
 test("old objects that fail at once hide no history in earlier ones", async () => {
   const { faults, later, other, state, otherOf } = forkedBeforeRetries();

@@ -1,7 +1,6 @@
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { test } from "vitest";
 import { type Committed, conflicts } from "../../../src/backup/chain.ts";
-import { type TermHistory, withEntries } from "../../../src/backup/rollback.ts";
 
 /** The terms of a log, by index. */
 const logs = fc.array(fc.nat(2), { minLength: 1, maxLength: 12 }).map((rises) => {
@@ -21,11 +20,4 @@ test("the entries beside the changes of the term show each entry that has anothe
       return kept.some((entry) => conflicts(entry, { index: own.index, term })) === (term !== own.term);
     }),
   );
-});
-
-test("after thousands of elections, the history has only its oldest and its newest entries", () => {
-  let history: TermHistory = { startTerm: 1, startRevision: 1, entries: [], hasProof: false };
-  for (let term = 1; term <= 5_000; term++) history = withEntries(history, [{ index: 10 * term, term }]);
-  const { entries } = history;
-  expect([entries.length, entries[0]!.term, entries.at(-1)!.term]).toEqual([256, 1, 5_000]);
 });
