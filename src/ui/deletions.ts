@@ -7,7 +7,7 @@ import { deleteKeys, type FolderContext, type KeySpan, restore } from "./folder-
 import { toAddress } from "./text.ts";
 
 export interface Deletion {
-  /** "stopped": a conflict or an error has ended the deletion early. */
+  /** "stopped": a conflict or an error has ended the deletion or its undo early. */
   readonly step: "deleting" | "deleted" | "stopped" | "restoring" | "restored";
   /** How many keys are known to be deleted. */
   readonly count: number;
@@ -24,6 +24,8 @@ export const isRunning = (deletion: Deletion | undefined): boolean =>
 export class Deletions extends EventTarget {
   /** By the address of the folder. */
   readonly byFolder = new Map<string, Deletion>();
+  /** The revision of the latest write. A view that was opened meanwhile needs it to reload its keys. */
+  revision = 0;
 
   get isBusy(): boolean {
     return [...this.byFolder.values()].some(isRunning);
@@ -43,7 +45,7 @@ export class Deletions extends EventTarget {
         : { step: "stopped", count, parts };
     this.#set(folder, { step: "deleting", count, parts });
     try {
-      const isDone = await deleteKeys(work, seen, (part, deleted) => {
+      const isDone = await deleteKeys(this.#recorded(work), seen, (part, deleted) => {
         [count, parts] = [count + deleted, [part, ...parts]];
         this.#set(folder, { step: "deleting", count, parts });
       });
@@ -64,13 +66,13 @@ export class Deletions extends EventTarget {
     let restoredCount = earlier;
     this.#set(folder, { step: "restoring", count, parts, restoredCount });
     try {
-      await restore(work, parts, (restored) => {
+      await restore(this.#recorded(work), parts, (restored) => {
         restoredCount = earlier + restored;
         this.#set(folder, { step: "restoring", count, parts, restoredCount });
       });
       this.#set(folder, { step: "restored", count, parts: [], restoredCount });
     } catch (error) {
-      this.#set(folder, { step: before.step, count, parts, restoredCount, error: error as Error });
+      this.#set(folder, { step: "stopped", count, parts, restoredCount, error: error as Error });
     }
   }
 
@@ -83,6 +85,14 @@ export class Deletions extends EventTarget {
   /** The folder was restored as of `revision`. "Undo" stays if the deletion may have taken newer keys. */
   restoredAt(folder: string, revision: number): void {
     if (this.byFolder.get(folder)?.parts.at(-1)?.revision === revision) this.byFolder.delete(folder);
+  }
+
+  #recorded(work: FolderContext): FolderContext {
+    const changed = (revision: number): void => {
+      this.revision = Math.max(this.revision, revision);
+      work.changed(revision);
+    };
+    return { ...work, changed };
   }
 
   #set(folder: string, deletion: Deletion): void {

@@ -85,8 +85,8 @@ export async function deleteKeys(
     if (!response.succeeded) return false;
     const { revision } = response.header;
     const [{ deleted }] = response.results;
-    if (deleted > 0) onDeleted({ after, last, revision: revision - 1 }, deleted);
     work.changed(revision);
+    if (deleted > 0) onDeleted({ after, last, revision: revision - 1 }, deleted);
   }
   return true;
 }

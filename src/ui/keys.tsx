@@ -114,7 +114,8 @@ export function Keys({ address }: { readonly address: string }) {
   const { revisions: known, error } = useRevisions();
   /** The revision of the latest change that was made here. The view shows it at once. */
   const [own, setOwn] = useState(0);
-  const revisions = useMemo(() => known && { ...known, last: Math.max(known.last, own) }, [known, own]);
+  const last = Math.max(known?.last ?? 0, own, session.deletions.revision);
+  const revisions = useMemo(() => known && { ...known, last }, [known, last]);
   const [at, setAt] = useQueryParam("at");
   /** The slider's position while the user drags it. */
   const [dragged, setDragged] = useState<number>();

@@ -121,9 +121,11 @@ for (const { name, begin, tags } of STORES) {
       const page = await beginDeletion(store);
       await page.getByRole("link", { name: "Locks" }).click();
       await page.getByRole("heading", { name: "Leases" }).waitFor();
-      await page.evaluate("release()");
       await page.getByRole("link", { name: "Keys" }).click();
+      await page.getByText("Deleting list/ …").waitFor();
+      await page.evaluate("release()");
       await page.getByText("You deleted list/.").waitFor();
+      await page.getByText("No keys.").waitFor();
       expect(await contentOf(store)).toEqual([]);
       await page.getByRole("link", { name: "Restore it" }).click();
       await button(page, "Undo").click();
