@@ -6,6 +6,7 @@ import { Router } from "../../../src/client/router.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
+import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
 import { connectChannel } from "../../../src/transport/client-channel.ts";
 import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
@@ -136,19 +137,59 @@ describe("the client of a node", () => {
     await finish();
   });
 
-  // With some seeds the voter applies its removal first. With others, it learns of it from a peer.
-  const seeds = Array.from({ length: 20 }, (_, i) => 6 + i);
-  test.each(seeds)("fails over at once from a remote voter that is removed (seed %i)", async (seed) => {
-    const { world, cluster, router, leader, follower, admin } = await started(seed);
-    await world.runFor(5_000);
-    router.setCluster({ peerUrls: [peerUrl(follower)] });
-    const finish = await startLoad(world, router.client());
-    // The client stays with the follower, because it cannot reach the leader.
-    world.network.cut("app", leader);
-    router.setCluster({ peerUrls: cluster.names.map(peerUrl) });
-    await world.settle(admin.members.remove(cluster.server(follower)!.id));
-    await world.runFor(2_000);
-    expect((await finish()).slowestMs).toBeLessThan(500);
+  describe("fails over at once from a remote voter that is removed", () => {
+    async function onFollower() {
+      const setup = await started(6);
+      const { world, cluster, router, leader, follower } = setup;
+      await world.runFor(5_000);
+      router.setCluster({ peerUrls: [peerUrl(follower)] });
+      const client = router.client();
+      const finish = await startLoad(world, client);
+      // The client stays with the follower, because it cannot reach the leader.
+      world.network.cut("app", leader);
+      router.setCluster({ peerUrls: cluster.names.map(peerUrl) });
+      const removed = cluster.server(follower)!;
+      const other = cluster.names.find((name) => name !== leader && name !== follower)!;
+      const hasApplied = (name: string): boolean =>
+        cluster
+          .server(name)!
+          .members()
+          .every(({ id }) => id !== removed.id);
+      /** A put whose outcome the follower never learns, so that only a failover completes it. */
+      const strandedPut = () => client.put("stranded", "", { timeoutMs: 500 });
+      const remove = () =>
+        cluster.server(leader)!.handle({ kind: "memberRemove", id: removed.id }, { timeoutMs: 5_000 }, SYSTEM_USER);
+      return { ...setup, finish, remove, other, hasApplied, strandedPut };
+    }
+
+    test("if the voter applies its removal first", async () => {
+      const { world, cluster, leader, follower, finish, remove, other, hasApplied, strandedPut } = await onFollower();
+      // The leader commits without its own disk, but applies nothing. The other voter cannot report the removal.
+      cluster.stallDisk(leader, true);
+      world.network.cut(other, follower);
+      world.network.delay(leader, follower, 50);
+      const removing = remove();
+      expect(await world.until(() => hasApplied(other), 1_000)).toBe(true);
+      world.network.cut(follower, leader);
+      const putting = strandedPut();
+      expect(await world.until(() => hasApplied(follower), 1_000)).toBe(true);
+      expect(hasApplied(leader)).toBe(false);
+      cluster.stallDisk(leader, false);
+      await world.settle(Promise.all([removing, putting]));
+      await world.runFor(2_000);
+      expect((await finish()).slowestMs).toBeLessThan(500);
+    });
+
+    test("if the voter learns of it from a peer", async () => {
+      const { world, leader, follower, finish, remove, hasApplied, strandedPut } = await onFollower();
+      world.network.cut(leader, follower);
+      const putting = strandedPut();
+      await world.runFor(20);
+      await world.settle(Promise.all([remove(), putting]));
+      expect(hasApplied(follower)).toBe(false);
+      await world.runFor(2_000);
+      expect((await finish()).slowestMs).toBeLessThan(500);
+    });
   });
 
   test("fails no call when the leader goes silent", async () => {

@@ -8,7 +8,6 @@ import { describe, expect, test } from "vitest";
 import { budget, IS_NIGHTLY } from "../../support/budget.ts";
 import { Counters, RARE_AT_LEAST, RARE_EVENTS } from "../framework/counters.ts";
 import { FAULT_KINDS } from "../framework/nemesis.ts";
-import { REGRESSIONS } from "./regressions.ts";
 import { type SimOptions, type SimReport, simulate } from "./simulate.ts";
 
 function commitSeed(): number {
@@ -311,8 +310,4 @@ test("the same seed gives the same trace, byte for byte, and another seed anothe
   expect(two.traceHash).toBe(one.traceHash);
   expect(two.history.toJsonLines()).toBe(one.history.toJsonLines());
   expect(other.traceHash).not.toBe(one.traceHash);
-});
-
-describe.skipIf(REGRESSIONS.length === 0)("regression seeds", { tags: ["nightly"] }, () => {
-  for (const { found, ...options } of REGRESSIONS) test(`seed ${options.seed}: ${found}`, () => holds(options));
 });

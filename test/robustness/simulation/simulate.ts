@@ -329,7 +329,7 @@ export async function simulate(options: SimOptions): Promise<SimReport> {
   return report;
 }
 
-function collectorOf(world: SimulatedWorld, cluster: SimulatedCluster): Collector {
+export function collectorOf(world: SimulatedWorld, cluster: SimulatedCluster): Collector {
   /** The member with the newest revision when the collector last asked. */
   let source: Server | undefined;
   return new Collector({
