@@ -309,17 +309,17 @@ describe("in one command", () => {
   });
 });
 
-test("restarts keep a key with a ttl alive", async () => {
+test("restarts do not keep a key with a ttl alive", async () => {
   const stage = await Stage.open(1);
   const { client } = await stage.client();
-  await stage.settle(client.put("code", "4711", { ttl: 6 }));
+  await stage.settle(client.put("code", "4711", { ttl: 60 }));
   for (let i = 0; i < 5; i++) {
-    await stage.world.runFor(4_000);
+    await stage.world.runFor(10_000);
     for (const name of stage.cluster.names) stage.cluster.kill(name, "process");
     for (const name of stage.cluster.names) stage.cluster.start(name);
     await stage.ready();
   }
   expect(await stage.settle(client.getText("code"))).toBe("4711");
-  await stage.world.runFor(9_000);
+  await stage.world.runFor(30_000);
   expect(await stage.settle(client.getText("code"))).toBeUndefined();
 });
