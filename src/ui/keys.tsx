@@ -2,7 +2,7 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
-import type { Deletion } from "./deletions.ts";
+import { type Deletion, isRunning } from "./deletions.ts";
 import { Folder, PastFolder } from "./folder.tsx";
 import { KeyView } from "./key.tsx";
 import { goToKey, useQueryParam } from "./location.ts";
@@ -337,7 +337,7 @@ function Tree({ address, past, revisions }: TreeProps) {
       )}
       {part === "" && response !== undefined && rows.length === 0 && <p class="muted empty">No keys.</p>}
       {[...deletions.byFolder]
-        .filter(([, { parts, error, hasConflict }]) => parts.length > 0 || error !== undefined || hasConflict)
+        .filter(([, each]) => isRunning(each) || each.parts.length > 0 || each.error !== undefined || each.hasConflict)
         .map(([folder, deletion]) => (
           <DeletionStatus key={folder} folder={folder} deletion={deletion} />
         ))}
@@ -360,7 +360,7 @@ function DeletionStatus({ folder, deletion }: { readonly folder: string; readonl
   return (
     <p class="tree-status">
       {hasFailedUndo ? `The undo of ${text} has stopped.` : sentences[step]}{" "}
-      <a href={`#/keys/${folder}*`}>{step === "restoring" || parts.length === 0 ? "Open it" : "Restore it"}</a>
+      <a href={`#/keys/${folder}*`}>{isRunning(deletion) || parts.length === 0 ? "Open it" : "Restore it"}</a>
     </p>
   );
 }
