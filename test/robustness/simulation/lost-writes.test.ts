@@ -6,7 +6,7 @@ import { checkHealth } from "../../../src/health/checks.ts";
 import { LOST_WRITES, MAY_HAVE_LOST_WRITES } from "../../../src/replica/recovery/supersession.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
-import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
+import { FOUR, followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
 const VALUE = "order 4711 is paid";
 const lostOf = ({ world }: Rig): string[] =>
@@ -64,7 +64,7 @@ describe("the old followers stop", () => {
     expectSaved(rig);
   });
 
-  test("when one of them meets the new generation during an election", async () => {
+  test("when one of them sees the recovery during an election", async () => {
     const rig = await twoClusters(2);
     const leader = oldLeaderOf(rig);
     const [one, other] = THREE.filter((host) => host !== leader) as [string, string];
@@ -72,10 +72,24 @@ describe("the old followers stop", () => {
     rig.replicas.kill(leader);
     const reconnect = partition(rig, [one], [other]);
     await rig.until(() => rig.replicas.get(one).autopilot.member!.raftHost.soft.leader === undefined, 5_000);
-    partition(rig, [one], ["x"])();
+    rig.replicas.withoutTarget.delete(one);
     await rig.until(() => knows(rig, one), 5_000);
+    await rig.world.runFor(500);
     reconnect();
     await expectStopped(rig, [other]);
+  });
+
+  test("when one of them meets the new generation, also without a backup target", async () => {
+    const rig = await started(11, FOUR);
+    await rig.until(() => rig.replicas.withRole("standby").length === 1, 10_000);
+    const [standby] = rig.replicas.withRole("standby") as [string];
+    const [one, ...others] = rig.replicas.voters as [string, string, string];
+    partition(rig, [standby], others);
+    const meet = partition(rig, [standby], [one]);
+    await rig.world.runFor(10_000);
+    await recover(rig, standby, FOUR);
+    meet();
+    await expectStopped(rig, others);
   });
 
   test("not for a target that the cluster has not recorded", async () => {
