@@ -37,6 +37,8 @@ export class SharedWindow {
    */
   readonly #overdue = new Set<Stream>();
   #isScheduled = false;
+  /** Streams have just got their turn, and the hub has not served them yet. Until then, no other stream may go first. */
+  #hasResumed = false;
 
   constructor(clock: Clock, bytes: number = SHARED_WINDOW_BYTES) {
     this.#clock = clock;
@@ -69,7 +71,7 @@ export class SharedWindow {
   }
 
   get #hasWaiting(): boolean {
-    return this.#waiting.size > 0 || this.#overdue.size > 0;
+    return this.#waiting.size > 0 || this.#overdue.size > 0 || this.#hasResumed;
   }
 
   #admits(stream: Stream): boolean {
@@ -83,8 +85,11 @@ export class SharedWindow {
     this.#isScheduled = true;
     this.#clock.defer(() => {
       this.#isScheduled = false;
+      this.#hasResumed = false;
       if (this.#left <= 0) return;
-      for (const { flow } of this.#takeNext()) flow.resume();
+      const streams = this.#takeNext();
+      this.#hasResumed = streams.length > 0;
+      for (const { flow } of streams) flow.resume();
       // These streams may have nothing to send, and then no `release` follows.
       this.#schedule();
     });
