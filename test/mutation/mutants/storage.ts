@@ -2,6 +2,24 @@ import { descriptors, KV_CRASH, type Mutant, pinned, REAL_SHORTAGE, SIMULATED_SH
 
 export const STORAGE_MUTANTS: readonly Mutant[] = [
   {
+    id: "target-stale-part-tag",
+    what: "an upload completes with the tag of a part that its copy has replaced",
+    edits: [{ in: "storePart", find: "copies === 1", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/backup/object-stores.test.ts", name: "copy is stored last" },
+  },
+  {
+    id: "target-download-not-resumed",
+    what: "a download that breaks before its first byte fails",
+    edits: [{ in: "download", find: "++breaks > RETRIES_MAX", replace: "offset === 0" }],
+    probe: { kind: "rule", file: "test/unit/backup/object-stores.test.ts", name: "before its first byte" },
+  },
+  {
+    id: "target-request-not-withdrawn",
+    what: "a request of recover counts as withdrawn, although its blob stays",
+    edits: [{ in: "azureStore", find: "key.startsWith(", replace: "false && key.startsWith(" }],
+    probe: { kind: "rule", file: "test/unit/backup/object-stores.test.ts", name: "has a snapshot stays" },
+  },
+  {
     id: "thread-runs-preloads",
     what: "a thread runs the application's preloads again",
     edits: [{ in: "inheritedOptions", find: 'PNP_FILE.test(value ?? "")', replace: "true" }],

@@ -3,9 +3,10 @@
  *
  * @module-tag slow
  */
-import { randomBytes } from "node:crypto";
+import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { join } from "node:path";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
@@ -13,6 +14,7 @@ import { inspect } from "node:util";
 import { gcpMetadata } from "google-auth-library";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";
+import { listen } from "../../support/listen.ts";
 import { type Exchange, scriptedStore, VERSION } from "../../support/scripted-stores.ts";
 
 const { signal } = new AbortController();
@@ -168,7 +170,18 @@ describe.each(["s3", "gs", "az"] as const)("%s:", (scheme) => {
     expect(await rest).toBe("def");
   });
 
-  test("a download that breaks before somebody reads it fails, and throws nothing else", async () => {
+  test.each(["get", "list"])("a response to %s that breaks before its first byte is fetched again", async (broken) => {
+    let breaks = 0;
+    const store = await setUp(({ kind, response, apply }) => {
+      if (kind !== broken || breaks++ > 0) return apply()();
+      response.writeHead(200, { ...VERSION, "content-length": SMALL.length }).flushHeaders();
+      response.socket!.end();
+    });
+    expect(await useAll(store)).toBe(true);
+    expect(breaks).toBeGreaterThan(1);
+  });
+
+  test("a download that always breaks before somebody reads it fails, and throws nothing else", async () => {
     let closed: Promise<unknown> | undefined;
     const { target } = await setUp(({ response }) => {
       closed = once(response.socket!, "close");
@@ -244,6 +257,59 @@ test.each([
   const error = await failureOf(target.create("a/1", SMALL, signal));
   expect(error.code).toBe(code);
   expect(error.message).toContain(code === undefined ? name : "If-None-Match");
+});
+
+describe("s3:", () => {
+  const md5 = (bytes: Buffer, encoding: "hex" | "base64"): string => createHash("md5").update(bytes).digest(encoding);
+
+  test("each upload has a Content-MD5, which Object Lock requires", async () => {
+    const checked = new Set<string>();
+    const store = await scriptedStore("s3", ({ kind, request, body, apply, fail }) => {
+      if (!["create", "put", "part"].includes(kind)) return apply()();
+      checked.add(kind);
+      return request.headers["content-md5"] === md5(body, "base64") ? apply()() : fail(400, "InvalidRequest");
+    });
+    expect([await useAll(store), checked.size]).toEqual([true, 3]);
+  });
+
+  test("a create that meets a conflict is retried", async () => {
+    let conflicts = 1;
+    const { target } = await scriptedStore("s3", ({ apply, fail }) =>
+      conflicts-- > 0 ? fail(409, "ConditionalRequestConflict") : apply()(),
+    );
+    expect(await target.create("a/1", SMALL, signal)).toBe(true);
+  });
+
+  test.each([
+    ["as with SSE-KMS", true, 4],
+    ["a digest", false, 3],
+  ])("an upload completes although a part's copy is stored last, with a tag %s", async (_, isUnique, expected) => {
+    const tags = new Map<string, string>();
+    let parts = 0;
+    let respondToFirst: () => void;
+    const { put, pass } = await scriptedStore("s3", ({ kind, query, body, response, apply, fail }) => {
+      const lacksTag = kind === "complete" && [...tags.values()].some((tag) => !`${body}`.includes(tag));
+      if (kind !== "part") return lacksTag ? fail(400, "InvalidPart") : apply()();
+      parts += 1;
+      const tag = isUnique ? `tag-${parts}` : md5(body, "hex");
+      tags.set(query.get("partNumber")!, tag);
+      const respond = (): void => void response.writeHead(200, { etag: `"${tag}"` }).end();
+      if (parts > 1) return parts === 2 ? respondToFirst() : respond();
+      respondToFirst = respond;
+      pass(6_300);
+    });
+    await put(TWO_PARTS);
+    expect(parts).toBe(expected);
+  });
+});
+
+test.each([
+  [{ QUORATE_BACKUP_USE_PROXY: "yes" }, "must be true or false"],
+  [{ QUORATE_BACKUP_USE_PROXY: "true", HTTPS_PROXY: "ada:hunter2@proxy" }, "needs an http: or https: URL"],
+])("the settings %j of a proxy get BAD_CONFIG", async (env, text) => {
+  const error = await failureOf(scriptedStore("s3", () => {}, env));
+  expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining(text) });
+  expect(inspect(error)).not.toContain("hunter2");
 });
 
 describe.each(["gs", "az"] as const)("%s:", (scheme) => {
@@ -325,6 +391,48 @@ describe("gs:", () => {
     refusals = Infinity;
     expect(await target.create("a/1", SMALL, signal)).toBe(false);
     expect(backoffs).toHaveLength(1);
+  });
+
+  test("a download uses the path that Google does not redirect", async () => {
+    const { put, read } = await scriptedStore("gs", ({ kind, request, apply, fail }) =>
+      kind === "get" && !request.url!.startsWith("/download/storage/") ? fail(303, "mediaDownloadRedirect") : apply()(),
+    );
+    await put(SMALL);
+    expect(await read()).toEqual(SMALL);
+  });
+
+  test("a federated identity gets the scope to impersonate a service account", async () => {
+    const google = createServer(async (request, response) => {
+      const json = (body: object) => response.setHeader("content-type", "application/json").end(JSON.stringify(body));
+      const scope = new URLSearchParams(`${await buffer(request)}`).get("scope");
+      if (request.url === "/token") return json({ access_token: scope, token_type: "Bearer", expires_in: 3_600 });
+      if (!request.headers.authorization!.includes("/auth/iam")) return response.writeHead(403).end();
+      return json({ accessToken: "impersonated", expireTime: new Date(Date.now() + 3_600_000) });
+    });
+    const [endpoint, dir] = [`http://127.0.0.1:${await listen(google)}`, temporaryDir()];
+    const credentials = {
+      type: "impersonated_service_account",
+      endpoint,
+      service_account_impersonation_url: `${endpoint}/v1/projects/-/serviceAccounts/web:generateAccessToken`,
+      source_credentials: {
+        type: "external_account",
+        audience: "test",
+        token_url: `${endpoint}/token`,
+        subject_token_type: "urn:ietf:params:oauth:token-type:jwt",
+        credential_source: { file: join(dir, "token") },
+      },
+    };
+    writeFileSync(join(dir, "token"), "a.b.c");
+    writeFileSync(join(dir, "credentials.json"), JSON.stringify(credentials));
+    const seen: unknown[] = [];
+    const handle = ({ request, apply }: Exchange): void => {
+      seen.push(request.headers.authorization);
+      apply()();
+    };
+    await (await scriptedStore("gs", handle, { GOOGLE_APPLICATION_CREDENTIALS: join(dir, "credentials.json") })).put(
+      SMALL,
+    );
+    expect(seen).toEqual(["Bearer impersonated"]);
   });
 
   test("an expired session is no missing bucket", async () => {
@@ -428,6 +536,17 @@ describe("az:", () => {
   ])("a create that gets %i %s gives %s", async (status, code, expected) => {
     const { target } = await scriptedStore("az", ({ fail }) => fail(status, code));
     expect(await target.create("a/1", SMALL, signal).catch(() => "an error")).toBe(expected);
+  });
+
+  test("a blob that has a snapshot stays, which is an error only for a request of recover", async () => {
+    const asked: unknown[] = [];
+    const { target } = await scriptedStore("az", ({ request, fail }) => {
+      asked.push(request.headers["x-ms-delete-snapshots"]);
+      fail(409, "SnapshotsPresent");
+    });
+    await target.delete("backups/1", signal);
+    await expect(target.delete("recoveries/request", signal)).rejects.toThrow("SnapshotsPresent");
+    expect(asked).toEqual([undefined, undefined]);
   });
 
   test("two uploads of one blob do not mix their blocks", async () => {

@@ -37,7 +37,7 @@ export function azureTarget({ bucket, prefix, endpoint, account }: AzureLocation
     }
     return new ContainerClient(url, credential, options);
   };
-  return objectStoreTarget(() => azureStore(container(), bucket), prefix, clock);
+  return objectStoreTarget(() => azureStore(container(), bucket, prefix), prefix, clock);
 }
 
 function defaultCredential(): Identity.TokenCredential {
@@ -90,7 +90,7 @@ function ignoreMissingBlob(error: unknown): undefined {
   if (codeOf(error) !== "BlobNotFound") throw error;
 }
 
-function azureStore(container: Sdk.ContainerClient, containerName: string): ObjectStore {
+function azureStore(container: Sdk.ContainerClient, containerName: string, prefix: string): ObjectStore {
   const blob = (key: string): Sdk.BlockBlobClient => container.getBlockBlobClient(key);
   return {
     put: (key, body, abortSignal) => blob(key).upload(body, body.length, { abortSignal }),
@@ -123,7 +123,15 @@ function azureStore(container: Sdk.ContainerClient, containerName: string): Obje
       return { keys: page.segment.blobItems.map(({ name }) => name), nextToken: page.continuationToken || undefined };
     },
 
-    delete: (key, abortSignal) => blob(key).delete({ abortSignal }).catch(ignoreMissingBlob),
+    async delete(key, abortSignal) {
+      try {
+        await blob(key).delete({ abortSignal });
+      } catch (error) {
+        // Azure deletes a blob only together with its snapshots, which are somebody else's. So the blob stays. That only
+        // costs space, except for a request of `recover`: its sender must know that it is not withdrawn.
+        if (codeOf(error) !== "SnapshotsPresent" || key.startsWith(`${prefix}recoveries/`)) ignoreMissingBlob(error);
+      }
+    },
 
     // Azure has no sessions. Each upload names its own blocks, so that two uploads of one blob never mix.
     beginUpload: async () => randomUUID(),
@@ -132,7 +140,7 @@ function azureStore(container: Sdk.ContainerClient, containerName: string): Obje
       // All ids of a blob must have the same length. It has at most 50,000 blocks.
       const blockId = btoa(`${id}-${String(index).padStart(5, "0")}`);
       await blob(key).stageBlock(blockId, body, body.length, { abortSignal });
-      return blockId;
+      return { tag: blockId };
     },
 
     completeUpload: ({ key }, blockIds, _size, abortSignal) =>
@@ -144,6 +152,8 @@ function azureStore(container: Sdk.ContainerClient, containerName: string): Obje
     classify(error: Sdk.RestError) {
       if (codeOf(error)?.startsWith("BlobImmutableDueTo")) return "retention";
       if (/Authentication|CredentialUnavailable/.test(error.name)) return "credentials";
+      // The connection has broken within a body. The error of a malformed body has its status.
+      if (error.code === "PARSE_ERROR" && error.statusCode === undefined) return "transient";
       return failureKindOf(error, error.statusCode);
     },
 

@@ -4,13 +4,16 @@ import type { BackupTarget } from "../../backup-target.ts";
 import type { Clock } from "../../clock.ts";
 import { type Call, type Fields, type GoogleClient, type GoogleError, googleClient } from "./google-client.ts";
 import { failureKindOf, type Location, type ObjectStore, objectStoreTarget } from "./object-store.ts";
+import { proxyAgent } from "./proxy.ts";
 
 /** Each request of a resumable upload, except the last, must have a multiple of this size. */
 const CHUNK_BYTES = 256 << 10;
 
 /** Sends no request yet. Throws `BAD_CONFIG` if google-auth-library is not installed. */
 export function gcsTarget({ bucket, prefix, endpoint }: Location, clock: Clock): BackupTarget {
-  const connect = (): ObjectStore => gcsStore(googleClient(endpoint ?? "https://storage.googleapis.com"), bucket);
+  const agent = proxyAgent();
+  const connect = (): ObjectStore =>
+    gcsStore(googleClient(endpoint ?? "https://storage.googleapis.com", agent), bucket);
   return objectStoreTarget(connect, prefix, clock);
 }
 
@@ -63,7 +66,9 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
     async get(key, resume, signal) {
       const query = { alt: "media", ...(resume && { ifGenerationMatch: `${resume.version}` }) };
       const headers = resume === undefined ? {} : { range: `bytes=${resume.offset}-` };
-      const body = await unlessMissing({ method: "GET", path: object(key), query, headers }, key, signal, [200, 206]);
+      // Without `/download`, Google may respond with a redirect.
+      const call = { method: "GET", path: `/download${object(key)}`, query, headers };
+      const body = await unlessMissing(call, key, signal, [200, 206]);
       return body && { body, version: body.headers["x-goog-generation"] as string, isRange: body.statusCode === 206 };
     },
 
@@ -90,7 +95,7 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
         const response = (await send(call, signal, isLast ? [200, 201, 308] : [308])).resume();
         // Status 308 says what the session has, which may be less than it got.
         const kept = Number(/^bytes=0-(\d+)$/.exec(response.headers.range ?? "")?.[1] ?? -1) + 1;
-        if (isLast ? response.statusCode !== 308 : kept >= end) return "";
+        if (isLast ? response.statusCode !== 308 : kept >= end) return { tag: "" };
         const next = kept - (kept % CHUNK_BYTES);
         if (next <= from || next >= end) {
           // With this status, the part is retried after a backoff.

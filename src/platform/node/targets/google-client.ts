@@ -1,12 +1,14 @@
 /** Sends requests to Google's JSON API, with the default credentials. Google's SDK for storage cannot abort a request. */
 import { request as httpRequest, type IncomingMessage } from "node:http";
-import { request as httpsRequest } from "node:https";
+import { type Agent, request as httpsRequest } from "node:https";
 import type * as Library from "google-auth-library";
 import { onceAborted } from "../../../base/abort.ts";
 import { messageOf } from "../../../base/errors.ts";
 import { loadPackage } from "./object-store.ts";
 
 const SCOPE = "https://www.googleapis.com/auth/devstorage.read_write";
+/** Only a token with this scope may impersonate a service account. */
+const IAM_SCOPE = "https://www.googleapis.com/auth/iam";
 /** The body of an error may come from a proxy, and have any size. */
 const ERROR_BYTES_MAX = 64 << 10;
 
@@ -32,11 +34,18 @@ export interface GoogleError extends Error {
 /** Throws a `GoogleError`, unless the response has an `expected` status, by default 200. The caller must read the body. */
 export type GoogleClient = (call: Call, signal: AbortSignal, expected?: readonly number[]) => Promise<IncomingMessage>;
 
-/** Throws `BAD_CONFIG` if google-auth-library is not installed. */
-export function googleClient(endpoint: string): GoogleClient {
-  const { GoogleAuth, gcpMetadata } = loadPackage<typeof Library>("google-auth-library", "Google Cloud Storage");
+/** `httpsAgent` is that of a proxy. Throws `BAD_CONFIG` if google-auth-library is not installed. */
+export function googleClient(endpoint: string, httpsAgent: Agent | undefined): GoogleClient {
+  const { GoogleAuth, Impersonated, gcpMetadata } = loadPackage<typeof Library>(
+    "google-auth-library",
+    "Google Cloud Storage",
+  );
   // No request needs a project. Without one, the library would run `gcloud` to find it.
-  const auth = new GoogleAuth({ scopes: SCOPE, projectId: "unused" });
+  const authWith = (...scopes: string[]): Library.GoogleAuth => new GoogleAuth({ scopes, projectId: "unused" });
+  const [plain, impersonating] = [authWith(SCOPE), authWith(SCOPE, IAM_SCOPE)];
+  // The library gives the same scopes to the identity that impersonates. Other tokens need no more than `SCOPE`.
+  const authorize = async () =>
+    ((await plain.getClient()) instanceof Impersonated ? impersonating : plain).getRequestHeaders();
 
   const noCredentials = (error: unknown): never => {
     // The metadata server of a new pod may be late, and the library would remember that there is none.
@@ -50,11 +59,11 @@ export function googleClient(endpoint: string): GoogleClient {
   };
 
   return async ({ method, path, query, headers, body }, signal, expected = [200]) => {
-    const identity = Object.fromEntries(new Headers(await auth.getRequestHeaders().catch(noCredentials)));
+    const identity = Object.fromEntries(new Headers(await authorize().catch(noCredentials)));
     signal.throwIfAborted();
-    const options = { method, headers: { ...identity, ...headers } };
     const url = new URL(`${endpoint}${path}?${new URLSearchParams(query)}`);
-    const request = url.protocol === "https:" ? httpsRequest : httpRequest;
+    const [request, agent] = url.protocol === "https:" ? [httpsRequest, httpsAgent] : [httpRequest];
+    const options = { method, agent, headers: { ...identity, ...headers } };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       // Google requires a length, also of an empty body.
       if (method !== "GET") options.headers["content-length"] = `${body?.length ?? 0}`;

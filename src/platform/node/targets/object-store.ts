@@ -52,6 +52,13 @@ interface Part {
   readonly isLast: boolean;
 }
 
+interface StoredPart {
+  /** What `completeUpload` needs to know of this part. */
+  readonly tag: string;
+  /** Whether the store gives the same bytes another tag each time, and forgets the earlier one. */
+  readonly isTagUnique?: boolean;
+}
+
 interface Download {
   readonly body: Readable;
   /** Changes when the object is overwritten. */
@@ -106,8 +113,7 @@ export interface ObjectStore {
   delete(key: string, signal: AbortSignal): Promise<unknown>;
   /** Returns the id of a new upload. */
   beginUpload(key: string, signal: AbortSignal): Promise<string>;
-  /** Returns what `completeUpload` needs to know of this part. */
-  putPart(upload: Upload, part: Part, signal: AbortSignal): Promise<string>;
+  putPart(upload: Upload, part: Part, signal: AbortSignal): Promise<StoredPart>;
   /** `size` is that of the whole object. */
   completeUpload(upload: Upload, parts: readonly string[], size: number, signal: AbortSignal): Promise<unknown>;
   abortUpload(upload: Upload, signal: AbortSignal): Promise<unknown>;
@@ -300,7 +306,7 @@ async function upload(
   const sendPart = async (isLast: boolean): Promise<void> => {
     id ??= await sender.send(signal, (store, own) => store.beginUpload(key, own));
     const part = { index: parts.length, offset: parts.length * PART_BYTES, body: buffer.subarray(0, length), isLast };
-    parts.push(await sender.send(signal, (store, own) => store.putPart({ key, id: id! }, part, own), length));
+    parts.push(await storePart(sender, { key, id }, part, signal));
     length = 0;
   };
   try {
@@ -329,6 +335,22 @@ async function upload(
   }
 }
 
+/**
+ * Returns the part's tag. Of several copies, the store keeps the last, which may not be the one that has responded. If their tags
+ * differ, the part is therefore sent once more. To ask the store for its tags would need another permission.
+ */
+async function storePart(sender: Sender, upload: Upload, part: Part, signal: AbortSignal): Promise<string> {
+  for (let repeats = 0; ; repeats++) {
+    let copies = 0;
+    const put: Request<StoredPart> = (store, own) => {
+      copies += 1;
+      return store.putPart(upload, part, own);
+    };
+    const { tag, isTagUnique = false } = await sender.send(signal, put, part.body.length);
+    if (copies === 1 || !isTagUnique || repeats === RETRIES_MAX) return tag;
+  }
+}
+
 /** A response can go silent or break in its body too. A new request then gets the rest. */
 async function* download(
   clock: Clock,
@@ -339,13 +361,13 @@ async function* download(
   const silence = new Error("the download has stalled");
   let { body } = first;
   const watch = (): Timer => pauseAwareTimeout(clock, SILENCE_MS, () => body.destroy(silence));
-  for (let offset = 0; ; ) {
-    const resumedAt = offset;
+  for (let offset = 0, breaks = 0; ; ) {
     let timer = watch();
     try {
       for await (const chunk of body) {
         timer.cancel();
         offset += chunk.length;
+        breaks = 0;
         yield chunk;
         timer = watch();
       }
@@ -355,7 +377,7 @@ async function* download(
     } catch (error) {
       signal.throwIfAborted();
       // Without progress, a connection that always breaks would make this a busy loop.
-      if (error !== silence && offset === resumedAt) throw new Error(`the download has broken: ${messageOf(error)}`);
+      if (error !== silence && ++breaks > RETRIES_MAX) throw new Error(`the download has broken: ${messageOf(error)}`);
     } finally {
       timer.cancel();
     }

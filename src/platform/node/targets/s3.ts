@@ -1,10 +1,12 @@
 /** A backup target in an S3 bucket. The AWS SDK is an optional peer dependency (docs/internals/decisions/0053). */
+import { createHash, getFips } from "node:crypto";
 import type { Readable } from "node:stream";
 import type * as Sdk from "@aws-sdk/client-s3";
 import { badConfig } from "../../../base/errors.ts";
 import type { BackupTarget } from "../../backup-target.ts";
 import type { Clock } from "../../clock.ts";
 import { type Location, loadPackage, type ObjectStore, objectStoreTarget } from "./object-store.ts";
+import { proxyAgent } from "./proxy.ts";
 
 export interface S3Location extends Location {
   readonly region: string | undefined;
@@ -14,7 +16,9 @@ export interface S3Location extends Location {
 export async function s3Target(location: S3Location, clock: Clock): Promise<BackupTarget> {
   const { bucket, prefix, endpoint } = location;
   const { S3 } = loadPackage<typeof Sdk>("@aws-sdk/client-s3", "S3");
+  const httpsAgent = proxyAgent();
   const config = {
+    ...(httpsAgent && { requestHandler: { httpsAgent } }),
     ...(endpoint === undefined ? {} : { endpoint }),
     forcePathStyle: (endpoint ?? process.env.AWS_ENDPOINT_URL_S3 ?? process.env.AWS_ENDPOINT_URL) !== undefined,
     followRegionRedirects: true,
@@ -42,16 +46,22 @@ const rejectsCondition = (error: Error): boolean =>
   statusOf(error) === 501 || (statusOf(error) === 400 && /NotImplemented|If-None-Match/i.test(`${error}`));
 
 function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
+  // With Object Lock, a bucket takes no upload without a checksum. A directory bucket rejects MD5, and so does FIPS mode.
+  const usesMd5 = !/--xa?-s3$/.test(Bucket) && getFips() === 0;
+  const content = (Body: Uint8Array) => ({
+    Body,
+    ContentMD5: usesMd5 ? createHash("md5").update(Body).digest("base64") : undefined,
+  });
   return {
-    put: (Key, Body, abortSignal) => s3.putObject({ Bucket, Key, Body }, { abortSignal }),
+    put: (Key, body, abortSignal) => s3.putObject({ Bucket, Key, ...content(body) }, { abortSignal }),
 
-    async create(Key, Body, abortSignal) {
+    async create(Key, body, abortSignal) {
       try {
-        await s3.putObject({ Bucket, Key, Body, IfNoneMatch: "*" }, { abortSignal });
+        await s3.putObject({ Bucket, Key, ...content(body), IfNoneMatch: "*" }, { abortSignal });
         return true;
       } catch (error) {
         if (statusOf(error) === 412) return false;
-        // Status 409 means that a concurrent call may or may not have created the object. So it is an error.
+        // Status 409 means that a concurrent call may or may not have created the object. So it is an error, and is retried.
         if (!rejectsCondition(error as Error)) throw error;
         throw badConfig("the backup target has no create-if-absent: it rejects a put with the header If-None-Match");
       }
@@ -81,8 +91,11 @@ function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
       return (await s3.createMultipartUpload({ Bucket, Key }, { abortSignal })).UploadId!;
     },
 
-    async putPart({ key: Key, id: UploadId }, { index, body: Body }, abortSignal) {
-      return (await s3.uploadPart({ Bucket, Key, UploadId, PartNumber: index + 1, Body }, { abortSignal })).ETag!;
+    async putPart({ key: Key, id: UploadId }, { index, body }, abortSignal) {
+      const part = { Bucket, Key, UploadId, PartNumber: index + 1, ...content(body) };
+      const tag = (await s3.uploadPart(part, { abortSignal })).ETag!;
+      // With SSE-KMS, and in a directory bucket, the tag is no digest of the bytes.
+      return { tag, isTagUnique: tag !== `"${Buffer.from(part.ContentMD5 ?? "", "base64").toString("hex")}"` };
     },
 
     async completeUpload({ key: Key, id: UploadId }, parts, size, abortSignal) {
@@ -100,9 +113,12 @@ function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
     abortUpload: ({ key: Key, id: UploadId }, abortSignal) =>
       s3.abortMultipartUpload({ Bucket, Key, UploadId }, { abortSignal }),
 
-    // An expired session token has status 400. The SDK has already retried what is transient.
-    classify: (error) =>
-      [400, 401, 403].includes(statusOf(error)!) || lacksCredentials(error) ? "credentials" : "permanent",
+    classify(error) {
+      // The SDK has already retried what is transient, except a conflict with another request for the same name.
+      if (statusOf(error) === 409) return "transient";
+      // An expired session token has status 400.
+      return [400, 401, 403].includes(statusOf(error)!) || lacksCredentials(error) ? "credentials" : "permanent";
+    },
 
     async secretsIn(error) {
       const used = lacksCredentials(error) ? undefined : await s3.config.credentials().catch(() => undefined);
