@@ -7,6 +7,7 @@ import fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
 import { deferred } from "../../src/base/deferred.ts";
+import { StoreError } from "../../src/base/errors.ts";
 import { leaseId, NO_LEASE } from "../../src/base/ids.ts";
 import { CommandError } from "../../src/cli/exit.ts";
 import { compareClusters } from "../../src/cli/mirror/diff.ts";
@@ -300,6 +301,22 @@ test("a copy that outlasts the history is repeated, and the second time the mirr
   await vi.waitFor(() => expect(reasons).toHaveLength(2), 30_000);
   await caughtUp();
   expect(reasons.map((why) => why.includes("autoCompactionRetention"))).toEqual([false, true]);
+});
+
+test("a page that the source does not deliver is reported at once", async () => {
+  const { from, source, start } = await setUp();
+  await from.put("a", "1");
+  const request = source.request.bind(source);
+  const retries: string[] = [];
+  vi.spyOn(source, "request").mockImplementation((sent, options) => {
+    const isLost = sent.kind === "range" && (sent.limit ?? 0) > 0 && retries.length === 0;
+    return isLost ? Promise.reject(new StoreError("UNAVAILABLE", { message: "gone" })) : request(sent, options);
+  });
+  const started = performance.now();
+  expect((await start("empty", undefined, (why) => retries.push(why))).counts).toMatchObject({ copied: 1 });
+  expect(retries).toEqual(["gone"]);
+  // The reader itself gives up only after a minute.
+  expect(performance.now() - started).toBeLessThan(60_000);
 });
 
 test("follows a source that is 85 % full, through its early compactions", async () => {

@@ -77,6 +77,9 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
           await mirror(from, to, {
             ...pairs,
             mode,
+            onMissed() {
+              hasCopied = false;
+            },
             onCopied(counts) {
               bar.end();
               hasCopied = true;

@@ -13,8 +13,10 @@ import type { KeyValue } from "../../protocol/key-value.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { pagesOf } from "../../transport/pagination.ts";
+import { textOf } from "../exit.ts";
 import type { CallLimits } from "../globals.ts";
 import { isMarker, isMarkerKey, type MarkerKeys, markerKeysOf } from "./marker.ts";
+import type { RetryOptions } from "./retry.ts";
 
 /**
  * How the second cluster differs from the first. "missing": it does not have the key. "extra": only it has the key.
@@ -74,12 +76,12 @@ class KeyCursor {
   keys = 0;
   leased = 0;
 
-  constructor(client: Client, { prefix, call }: PairsOptions) {
+  constructor(client: Client, { prefix, call, onRetry }: PairsOptions & Partial<RetryOptions>) {
     this.#markerKeys = markerKeysOf(prefix);
     // Read each page at the latest revision, because the first page's revision may be compacted during a long
     // comparison.
     this.#pages = pagesOf(rangeRequest(prefix, { prefix: true }), (page) =>
-      withRetry(client, call, () => client.request({ ...page, revision: undefined }, call)),
+      withRetry(client, call, () => client.request({ ...page, revision: undefined }, call), onRetry),
     );
     this.#nextPage = this.#read();
   }
@@ -136,7 +138,7 @@ export class Pairs {
   readonly from: KeyCursor;
   readonly to: KeyCursor;
 
-  constructor(from: Client, to: Client, options: PairsOptions) {
+  constructor(from: Client, to: Client, options: PairsOptions & Partial<RetryOptions>) {
     this.#options = options;
     this.#from = from;
     this.#to = to;
@@ -235,13 +237,19 @@ export async function readKeys(
 }
 
 /** Retries a read, so that a transient error does not abort a long comparison. */
-async function withRetry<T>(client: Client, { signal }: CallLimits, read: () => Promise<T>): Promise<T> {
+async function withRetry<T>(
+  client: Client,
+  { signal }: CallLimits,
+  read: () => Promise<T>,
+  onRetry?: RetryOptions["onRetry"],
+): Promise<T> {
   const until = performance.now() + RETRY_TIMEOUT_MS;
   for (;;) {
     try {
       return await read();
     } catch (error) {
       if (signal.aborted || !isRetryable(error, client) || performance.now() > until) throw error;
+      onRetry?.(textOf(error));
       await delay(POLL_MS, undefined, { signal });
     }
   }

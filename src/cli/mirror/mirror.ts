@@ -26,6 +26,8 @@ export interface MirrorOptions extends Omit<WriterOptions, "skipsLeased" | "skip
    * differ, unless they have a lease in either cluster.
    */
   readonly mode: "empty" | "replace" | "once" | "overwrite";
+  /** Called when the mirror has missed changes, and needs another full sync. */
+  readonly onMissed?: () => void;
   /** Called after each full sync. */
   readonly onCopied: (counts: SyncCounts) => void;
 }
@@ -94,6 +96,7 @@ export async function mirror(from: Client, to: Client, options: MirrorOptions): 
       // A longer history does not help a watch that has met too large a revision.
       const isOutlasted = StoreError.is(error, "COMPACTED") && error.details.maxBytes === undefined;
       const isOutlastedAgain = isOutlasted && ++compactions > 1;
+      options.onMissed?.();
       onRetry(isOutlastedAgain ? SHORT_HISTORY : textOf(error));
       // The next full sync picks up the changes that were missed.
       await delay(RETRY_DELAY_MS);

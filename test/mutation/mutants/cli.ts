@@ -16,6 +16,24 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "probeMembers", find: "status.header.memberId === member.id", replace: "true" }],
     probe: { kind: "rule", file: "test/unit/cli/member-probes.test.ts", name: "is not taken for" },
   },
+  {
+    id: "cli-ignores-demand-for-tls",
+    what: "a command sends its password in the clear, although a variable demands TLS",
+    edits: [{ in: "tlsOf", find: "isDemanded || ", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/cli/environment.test.ts", name: "comes from its flag" },
+  },
+  {
+    id: "cli-ignores-etcd-variables",
+    what: "a server ignores etcd's variables",
+    edits: [{ in: "settingEnvName", find: 'command.name() === "server"', replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/cli/environment.test.ts", name: "each setting of" },
+  },
+  {
+    id: "stray-character-passes",
+    what: "a path with a stray quote or line end starts an empty store",
+    edits: [{ in: "checkPath", find: "clean === given", replace: "true" }],
+    probe: { kind: "rule", file: "test/integration/typing-mistakes.test.ts", name: "how to move it" },
+  },
   mirror(
     "drops-ttl",
     "a copy never expires",
