@@ -106,6 +106,7 @@ export {
   type LeadershipOptions,
   type LockHandle,
   type LockOptions,
+  type SemaphoreOptions,
   type SharedLockHandle,
   tryAcquireLock,
   withLeadership,

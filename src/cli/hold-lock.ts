@@ -30,6 +30,7 @@ export interface LockFlags {
   readonly try?: boolean;
   readonly read?: boolean;
   readonly permits?: number;
+  readonly weight?: number;
   readonly and?: readonly string[];
 }
 
@@ -54,12 +55,14 @@ export async function holdLock(
   words: readonly string[],
   flags: LockFlags,
 ): Promise<void> {
-  const { ttl, and = [] } = flags;
+  const { ttl, weight, and = [] } = flags;
   if ([name, ...and].includes("")) fail("badArguments", "a lock needs a name");
   if (words[0] === "") fail("badArguments", "the command to run is empty");
   // Load it only for a command, and before the lock is held.
   if (words.length > 0) await import("./subprocess.ts");
   if (flags.read && flags.permits !== undefined) fail("badArguments", "use either --read or --permits");
+  if (weight !== undefined && weight > (flags.permits ?? 0))
+    fail("badArguments", "--weight needs --permits, and must not exceed it");
   const permits = flags.read ? READERS : flags.permits;
   const waits = flags.try !== true;
 
@@ -81,7 +84,7 @@ export async function holdLock(
   }
   await withClient(globals, async (client, call) => {
     await requireReachable(client, call);
-    const options = { ttl, signal: call.signal, timeoutMs: waits ? undefined : call.timeoutMs };
+    const options = { ttl, weight, signal: call.signal, timeoutMs: waits ? undefined : call.timeoutMs };
     const holder = await acquireHolder(client, [name, ...and], { permits, waits }, options);
     // Print nothing, because cron would mail the line.
     if (holder === undefined) throw new SilentExit(EXIT.busy);
@@ -101,7 +104,7 @@ export async function printLockStatus(
   flags: LockFlags,
 ): Promise<void> {
   if (name === "") fail("badArguments", "a lock needs a name");
-  if (words.length > 0 || (flags.try ?? flags.read ?? flags.permits ?? flags.and) !== undefined) {
+  if (words.length > 0 || (flags.try ?? flags.read ?? flags.permits ?? flags.weight ?? flags.and) !== undefined) {
     fail("badArguments", "--status takes only the name of a lock");
   }
   const { formatLockStatus } = await import("./output/responses.ts");

@@ -4,7 +4,7 @@ import { check, count as countSchema, flag, object, type Schema } from "../base/
 import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { hasOtherName, prefixOf } from "../lock-queue/queue.ts";
-import { countHolders, permitsOf } from "../lock-queue/sharing.ts";
+import { countHolders, READERS, shareOf } from "../lock-queue/sharing.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import { clientSchema } from "./call-context.ts";
 
@@ -27,6 +27,8 @@ export interface LockQueueEntry {
   readonly fencingToken: Revision | undefined;
   /** The permits of a semaphore, `Infinity` for a reader, and undefined for an exclusive caller. */
   readonly permits: number | undefined;
+  /** How many permits of a semaphore the caller has, or waits for. Undefined for readers and exclusive callers. */
+  readonly weight: number | undefined;
 }
 
 /** The response of `lockStatus`. */
@@ -39,7 +41,7 @@ export interface LockStatus {
   /** The number of further keys, beyond the `limit`. */
   readonly omitted: number;
   /**
-   * How many more callers like the holders would get the lock now: `Infinity` for readers, and 0 if somebody waits.
+   * The largest weight that a new caller like the holders would get now: `Infinity` for readers, and 0 if somebody waits.
    * Undefined without a holder, because the cluster does not store the permits of a semaphore.
    */
   readonly freePermits: number | undefined;
@@ -49,7 +51,7 @@ const OPTIONS: Schema<LockStatusOptions> = object({ ...CALL, limit: countSchema,
 const PROCESS = /^(?:\[[^\]]*\] )?(\d+)@(\S+)/;
 
 /**
- * Returns the holders and the waiters of a lock, a semaphore or an election, with one read. Throws `INVALID_REQUEST` if
+ * Returns the holders and the waiters of a lock, a semaphore or an election, all at one revision. Throws `INVALID_REQUEST` if
  * the name is empty, and the errors of a read.
  *
  * @example
@@ -64,13 +66,19 @@ export async function lockStatus(
   check(clientSchema, client, "client");
   check(OPTIONS, options);
   const prefix = prefixOf(bytesOf(name, "name of a lock"), "lock");
-  const { header, kvs, count } = await client.get(prefix, { ...options, prefix: true, sort: { by: "create" } });
+  const read = { ...options, prefix: true, sort: { by: "create" } } as const;
+  const { header, kvs, count } = await client.get(prefix, read);
   const queue = kvs.map(entryOf);
   // Foreign keys are not listed, but they block the keys behind them.
-  const holding = countHolders(queue.map(({ permits }) => permits));
+  const holding = countHolders(kvs.map(({ value }) => shareOf(value)));
   const isListed = ({ kv }: LockQueueEntry): boolean => !hasOtherName({ prefix }, kv);
   const holders = queue.slice(0, holding).filter(isListed);
-  const free = holding < queue.length ? 0 : Math.max(0, (holders[0]?.permits ?? 1) - count);
+  let free = freePermitsOf(kvs, count);
+  // Fewer keys than permits are left out, but their weights are unknown.
+  if (count > kvs.length && free > 0 && free !== READERS) {
+    const all = await client.get(prefix, { ...read, limit: undefined, revision: header.revision });
+    free = freePermitsOf(all.kvs, count);
+  }
   return printable({
     header,
     holders,
@@ -80,9 +88,19 @@ export async function lockStatus(
   });
 }
 
+/** `kvs` are the oldest of the `count` keys in a queue. Each other key counts as one permit. */
+function freePermitsOf(kvs: readonly StoredKeyValue[], count: number): number {
+  const shares = kvs.map(({ value }) => shareOf(value));
+  if (countHolders(shares) < shares.length) return 0;
+  const taken = shares.reduce((sum, { weight }) => sum + weight, count - shares.length);
+  return Math.max(0, (shares[0]?.permits ?? 0) - taken);
+}
+
 function entryOf(kv: StoredKeyValue): LockQueueEntry {
-  const permits = permitsOf(kv.value);
+  const share = shareOf(kv.value);
+  const { permits } = share;
+  const weight = Number.isFinite(permits) ? share.weight : undefined;
   const [, pid, host] = PROCESS.exec(kv.text()) ?? [];
   const fencingToken = permits === undefined ? kv.createRevision : undefined;
-  return { kv, pid: pid === undefined ? undefined : Number(pid), host, fencingToken, permits };
+  return { kv, pid: pid === undefined ? undefined : Number(pid), host, fencingToken, permits, weight };
 }

@@ -4,7 +4,7 @@ import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, type Fields, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
+import { check, type Fields, func, object, positive, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { fenceIn } from "../client/fence.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
@@ -13,7 +13,7 @@ import type { ClientView } from "../client/namespace.ts";
 import { type Op, op, type TxnResponse } from "../client/txn.ts";
 import { createdAt, nameOf, type QueueKind } from "../lock-queue/queue.ts";
 import type { CallContext, ContextOptions } from "../lock-queue/retry.ts";
-import { beginsLikeMark, queueValueOf } from "../lock-queue/sharing.ts";
+import { beginsLikeMark, type Permits, queueValueOf, READERS } from "../lock-queue/sharing.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
 import type { Compare } from "../protocol/requests.ts";
 import {
@@ -50,6 +50,15 @@ export interface ExclusiveLockOptions extends LockOptions {
   readonly value?: string | Uint8Array | undefined;
 }
 
+/** The options of `withSemaphore`, `acquireSemaphore` and `tryAcquireSemaphore`. */
+export interface SemaphoreOptions extends LockOptions {
+  /**
+   * How many of the permits the caller takes, all at once. Later callers wait behind it, even if their own weight would fit.
+   * An integer from 1 to `permits`. Default 1.
+   */
+  readonly weight?: number | undefined;
+}
+
 export interface LeadershipOptions extends LockOptions {
   /** The value that observers of the election see while this process is the leader. Default: `pid@host`, as for a lock. */
   readonly value?: string | Uint8Array | undefined;
@@ -61,6 +70,7 @@ const OPTIONS_WITH_VALUE: Schema<ExclusiveLockOptions | LeadershipOptions> = obj
   ...LOCK_FIELDS,
   value: textOrBytes,
 });
+const SEMAPHORE_OPTIONS: Schema<SemaphoreOptions> = object({ ...LOCK_FIELDS, weight: positive });
 export const TTL = 10;
 const EXCLUSIVE = { permits: undefined, waits: true } as const;
 /** The backoff before `withLeadership` reruns a job that has failed. */
@@ -88,7 +98,7 @@ export function throwAfterJob(error: unknown): never {
 }
 
 /**
- * A handle to a read lock or to a permit of a semaphore, with its own session. It has no fencing token, because several
+ * A handle to a read lock or to permits of a semaphore, with its own session. It has no fencing token, because several
  * holders are valid at a time. `Condition` is the result of `isOwner()`: an array if the lock has an array of names.
  */
 export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
@@ -367,15 +377,23 @@ export function exclusiveValueOf(value: string | Uint8Array): Uint8Array {
   return bytes;
 }
 
+/** Throws `INVALID_REQUEST` for a weight that would wait forever, and for the options of another kind of lock. */
+function checkOptions(permits: Permits, options: ExclusiveLockOptions & SemaphoreOptions): void {
+  if (permits === undefined) check(OPTIONS_WITH_VALUE, options);
+  else check(permits === READERS ? LOCK_OPTIONS : SEMAPHORE_OPTIONS, options);
+  const { weight = 1 } = options;
+  if (weight > (permits ?? 1)) throw malformedRequest(`the weight ${weight} exceeds the number of permits, ${permits}`);
+}
+
 /** Validates the arguments, and acquires a lock of any mode. Returns `undefined` if a caller that does not wait finds it busy. */
 export async function acquireHolder(
   client: ClientView,
   name: LockNames,
   { permits, waits }: Pick<OwnLeaseRequest, "permits" | "waits">,
-  options: ExclusiveLockOptions,
+  options: ExclusiveLockOptions & SemaphoreOptions,
 ): Promise<OwnLeaseHolder | undefined> {
   check(clientSchema, client, "client");
-  check(permits === undefined ? OPTIONS_WITH_VALUE : LOCK_OPTIONS, options);
+  checkOptions(permits, options);
   const names = namesOf(name);
   const given = permits === undefined && options.value !== undefined ? exclusiveValueOf(options.value) : undefined;
   const admitted = client.host.waitingLocks?.admit(names, given?.length);
@@ -383,7 +401,7 @@ export async function acquireHolder(
   const timeoutMs = timeoutOf(client, options, waits);
   const context = new ClientCallContext(client, waitOf({ signal: options.signal, timeoutMs }, "lock", names));
   try {
-    const value = given ?? unshared(queueValueOf(client.host.holder, permits));
+    const value = given ?? unshared(queueValueOf(client.host.holder, permits, options.weight));
     const request = { kind: "lock", names, value, ttl: options.ttl ?? TTL, permits, waits } as const;
     return await acquireOnOwnLease(client, context, request);
   } catch (error) {

@@ -22,7 +22,7 @@ import {
   withRetries,
 } from "../lock-queue/queue.ts";
 import type { CallContext } from "../lock-queue/retry.ts";
-import { isFree, type Permits, type QueuesRead } from "../lock-queue/sharing.ts";
+import { isFree, type Permits, type QueuesRead, shareOf } from "../lock-queue/sharing.ts";
 import {
   awaitCleanup,
   CLEANUP_TIMEOUT_MS,
@@ -74,7 +74,7 @@ export async function acquireOnOwnLease(
       if (outcome.kind === "refused") {
         // The conditions of the write are stricter than the rule for shared holders.
         seen = outcome.seen;
-        if (seen === undefined || isFree(seen, request.permits, waiter.lease)) continue;
+        if (seen === undefined || isFree(seen, shareOf(request.value), waiter.lease)) continue;
         return undefined;
       }
       const { token, header, sentAt } = outcome;

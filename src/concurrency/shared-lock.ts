@@ -3,7 +3,14 @@ import { check, func, positive } from "../base/validate.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { READERS } from "../lock-queue/sharing.ts";
 import { clientSchema } from "./call-context.ts";
-import { acquireHolder, handOut, type LockOptions, runHolding, SharedLockHandle } from "./lock.ts";
+import {
+  acquireHolder,
+  handOut,
+  type LockOptions,
+  runHolding,
+  type SemaphoreOptions,
+  SharedLockHandle,
+} from "./lock.ts";
 import type { LockNames, OwnerCondition } from "./lock-names.ts";
 
 async function acquire<N extends LockNames>(
@@ -11,7 +18,7 @@ async function acquire<N extends LockNames>(
   name: N,
   permits: number,
   waits: boolean,
-  options: LockOptions,
+  options: SemaphoreOptions,
 ): Promise<SharedLockHandle<OwnerCondition<N>> | undefined> {
   const holder = await acquireHolder(client, name, { permits, waits }, options);
   return (
@@ -23,8 +30,10 @@ async function acquire<N extends LockNames>(
  * Acquires one of the `permits` of a distributed semaphore, and returns a handle to it. At most `permits` callers hold
  * the semaphore at a time, and the others wait in a FIFO queue. `acquireLock` on the same name waits for all permits.
  *
+ * With the option `weight`, a caller takes that many permits at once.
+ *
  * All callers must pass the same `permits`, a positive integer. Throws `INVALID_REQUEST` if the current holders have
- * another number, or are readers. Also throws the errors of `acquireLock`.
+ * another number, or are readers, and if `weight` exceeds `permits`. Also throws the errors of `acquireLock`.
  *
  * @example
  * await using permit = await acquireSemaphore(client, "locks/exports", 3);
@@ -33,7 +42,7 @@ export async function acquireSemaphore<N extends LockNames>(
   client: ClientView,
   name: N,
   permits: number,
-  options: LockOptions = {},
+  options: SemaphoreOptions = {},
 ): Promise<SharedLockHandle<OwnerCondition<N>>> {
   check(clientSchema, client, "client");
   check(positive, permits, "permits");
@@ -41,14 +50,14 @@ export async function acquireSemaphore<N extends LockNames>(
 }
 
 /**
- * Like `acquireSemaphore`, but returns `undefined` if no permit is free, or if another caller already waits. It times
+ * Like `acquireSemaphore`, but returns `undefined` if too few permits are free, or if another caller already waits. It times
  * out like `tryAcquireLock`.
  */
 export async function tryAcquireSemaphore<N extends LockNames>(
   client: ClientView,
   name: N,
   permits: number,
-  options: LockOptions = {},
+  options: SemaphoreOptions = {},
 ): Promise<SharedLockHandle<OwnerCondition<N>> | undefined> {
   check(clientSchema, client, "client");
   check(positive, permits, "permits");
@@ -56,18 +65,19 @@ export async function tryAcquireSemaphore<N extends LockNames>(
 }
 
 /**
- * Runs `fn` while this process holds one of the `permits` of a distributed semaphore, and returns the result of `fn`.
- * Throws the errors of `acquireSemaphore` before `fn` runs. Afterwards, it behaves like `withLock`.
+ * Runs `fn` while this process holds one of the `permits` of a distributed semaphore, or `weight` of them, and returns the
+ * result of `fn`. Throws the errors of `acquireSemaphore` before `fn` runs. Afterwards, it behaves like `withLock`.
  *
  * @example
  * await withSemaphore(client, "locks/exports", 3, ({ signal }) => exportReport(signal));
+ * await withSemaphore(client, "locks/api", 10, exportAll, { weight: 8 });
  */
 export async function withSemaphore<T, N extends LockNames = string | Uint8Array>(
   client: ClientView,
   name: N,
   permits: number,
   fn: (permit: SharedLockHandle<OwnerCondition<N>>) => Promise<T> | T,
-  options: LockOptions = {},
+  options: SemaphoreOptions = {},
 ): Promise<T> {
   check(clientSchema, client, "client");
   check(positive, permits, "permits");

@@ -16,7 +16,7 @@ import type { RangeRequest } from "../protocol/requests.ts";
 import type { AwaitTurnResult, RangeResult } from "../protocol/responses.ts";
 import type { WireEvent } from "../protocol/watch.ts";
 import { first, type IsForeign, type QueueKey, violated } from "./queue.ts";
-import { mayHold, type Permits, permitsOf } from "./sharing.ts";
+import { EXCLUSIVE_SHARE, mayHold, type Permits, type Share, shareOf } from "./sharing.ts";
 
 /** The memory for all views of a member or a client. Beyond it, a view has only the oldest keys of its queue. */
 const VIEWS_BYTES_MAX = 64 << 20;
@@ -61,10 +61,9 @@ export interface TurnWait {
 }
 
 /** A key in a view. */
-interface Entry {
+interface Entry extends Share {
   readonly key: string;
   readonly token: Revision;
-  readonly permits: Permits;
   /** Empty for an exclusive key. */
   readonly value: Uint8Array;
   lease: LeaseId;
@@ -123,7 +122,8 @@ class QueueView {
   #newest: Entry | undefined;
   /** The oldest key that does not hold the lock. */
   #firstWaiter: Entry | undefined;
-  #holders = 0;
+  /** The sum of the holders' weights. */
+  #taken = 0;
   /** The view lacks keys with this create revision or a higher one, because the memory was full. */
   #missingFrom = Infinity;
   /** By their key. */
@@ -264,9 +264,9 @@ class QueueView {
     for (let entry = this.#firstWaiter; entry !== undefined; entry = this.#firstWaiter = entry.newer) {
       const oldest = this.#oldest!;
       // Keys of one transaction have the same create revision, so they become first together, as in etcd.
-      if (entry.token !== oldest.token && !mayHold(entry.permits, this.#holders, oldest.permits)) return;
+      if (entry.token !== oldest.token && !mayHold(entry, this.#taken, oldest.permits)) return;
       entry.holds = true;
-      this.#holders += 1;
+      this.#taken += entry.weight;
       admitted.push(entry.key);
     }
   }
@@ -306,7 +306,7 @@ class QueueView {
 
   #append({ key, value, createRevision: token, lease }: KeyValue): void {
     if (this.#missingFrom < Infinity) return;
-    const permits = value.length === 0 ? undefined : permitsOf(value);
+    const { permits, weight } = value.length === 0 ? EXCLUSIVE_SHARE : shareOf(value);
     const kept = permits === undefined ? EMPTY : unshared(value);
     const bytes = ENTRY_BYTES + key.length + kept.length;
     const older = this.#newest;
@@ -321,6 +321,7 @@ class QueueView {
       key: toByteString(key),
       token,
       permits,
+      weight,
       value: kept,
       lease,
       holds: false,
@@ -337,7 +338,7 @@ class QueueView {
   #remove(entry: Entry): void {
     const { key, value, older, newer } = entry;
     this.#take(-(ENTRY_BYTES + key.length + value.length));
-    if (entry.holds) this.#holders -= 1;
+    if (entry.holds) this.#taken -= entry.weight;
     if (entry === this.#firstWaiter) this.#firstWaiter = newer;
     if (older === undefined) this.#oldest = newer;
     else older.newer = newer;
@@ -345,7 +346,7 @@ class QueueView {
     else newer.older = older;
     this.#entries.delete(key);
     // The holders are the oldest keys. If they were not counted, the next waiter would join them.
-    if (this.#oldest?.holds === true && this.#holders < 1) throw violated("lock-holders");
+    if (this.#oldest?.holds === true && this.#taken < 1) throw violated("lock-holders");
   }
 
   #take(bytes: number): void {

@@ -33,7 +33,15 @@ import {
   withRetries,
 } from "./queue.ts";
 import type { CallContext } from "./retry.ts";
-import { countHolders, type Permits, permitsOf, type QueuesRead, requireSamePermits, stillFree } from "./sharing.ts";
+import {
+  countHolders,
+  EXCLUSIVE_SHARE,
+  type Permits,
+  type QueuesRead,
+  requireSamePermits,
+  shareOf,
+  stillFree,
+} from "./sharing.ts";
 
 /** A call waits at most this long for the deletion of its keys. The deletion continues in the background. */
 export const CLEANUP_TIMEOUT_MS = 5_000;
@@ -185,7 +193,9 @@ export abstract class Waiter {
     const limit = waits || permits === undefined ? 1 : 0;
     return {
       kind: "txn",
-      compare: waits ? [createdAt(key, 0)] : stillFree(queueKeys, permits, seen),
+      compare: waits
+        ? [createdAt(key, 0)]
+        : stillFree(queueKeys, permits === undefined ? EXCLUSIVE_SHARE : shareOf(value), seen),
       // Finding the oldest key visits the whole queue, on every member. Counting the keys does not.
       success: [...puts, ...queueKeys.map(({ prefix }) => countOf(prefix))],
       failure: [{ kind: "range", key }, ...queueKeys.map(({ prefix }) => ({ ...first(prefix), limit }))],
@@ -261,7 +271,7 @@ export abstract class Waiter {
       const { result } = await send<TxnRequest>({ kind: "txn", compare: [], success, failure: [] });
       return (result.results as readonly RangeResult[]).map(({ kvs }) => ({
         token: kvs[0]?.createRevision,
-        hasWaiter: countHolders(kvs.map(({ value }) => permitsOf(value))) < kvs.length,
+        hasWaiter: countHolders(kvs.map(({ value }) => shareOf(value))) < kvs.length,
       }));
     };
     let oldest: readonly { readonly token: Revision | undefined; readonly since: number }[] = [];

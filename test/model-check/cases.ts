@@ -390,6 +390,24 @@ export const CASES: readonly Case[] = [
     worlds: 1_514,
   },
   {
+    name: "shared-locks/weights",
+    what: "three clients want two, two and one of three permits",
+    model: sharedLocks({ clients: [["3x2:a"], ["3x2:a"], ["3:a"]], budget: {} }),
+    worlds: 1_166,
+  },
+  {
+    name: "shared-locks/try-weights",
+    what: "a client tries two of three permits, and races with two that want one",
+    model: sharedLocks({ clients: [["try 3x2:a"], ["3:a"], ["3:a"]], budget: {} }),
+    worlds: 1_276,
+  },
+  {
+    name: "shared-locks/try-beside-weights",
+    what: "two clients try one of three permits, and race with one that wants two",
+    model: sharedLocks({ clients: [["try 3:a"], ["try 3:a"], ["3x2:a"]], budget: {} }),
+    worlds: 1_243,
+  },
+  {
     name: "shared-locks/disagree",
     what: "two clients disagree about the permits, and a third wants all of them",
     model: sharedLocks({ clients: [["2:a"], ["3:a"], ["write:a"]], budget: {} }),

@@ -29,7 +29,7 @@ import type { Model, World } from "./search.ts";
 export interface Options {
   /**
    * The calls of each client. A call is `MODE:NAMES`, with one letter for each name. The mode is "write", "read" or a
-   * number of permits, optionally after "try ".
+   * number of permits, optionally after "try ". "3x2" takes two of three permits.
    */
   readonly clients: readonly (readonly string[])[];
   /** Exclusive waiters use reads and watches, as Go's `Mutex` does. Otherwise a member notifies them. */
@@ -39,9 +39,14 @@ export interface Options {
 }
 
 function parse(call: string) {
-  const [, tries, mode, names] = /^(try )?(\w+):(\w+)$/.exec(call)!;
+  const [, tries, mode, weight, names] = /^(try )?(\w+?)(?:x(\d))?:(\w+)$/.exec(call)!;
   const permits = mode === "write" ? undefined : mode === "read" ? Infinity : Number(mode);
-  return { names: [...names!], permits, waits: tries === undefined };
+  return {
+    names: [...names!],
+    permits,
+    weight: weight === undefined ? undefined : Number(weight),
+    waits: tries === undefined,
+  };
 }
 
 const TTL = 1_000;
@@ -136,12 +141,15 @@ function turnOf(kvs: readonly KeyValue[], { name, token }: Extract<Request, { ki
 
 /** Whether the keys with this create revision may hold their locks. It shares no code with the implementation. */
 function mayHold(kvs: readonly KeyValue[], token: number): boolean {
-  const markOf = ({ value }: KeyValue): string => /^\[(.*)\]/.exec(decodeUtf8(value))?.[1] ?? "exclusive 1";
+  const markOf = ({ value }: KeyValue): string =>
+    /^\[(.*?)(?: weight \d)?\]/.exec(decodeUtf8(value))?.[1] ?? "exclusive 1";
+  const weightOf = ({ value }: KeyValue): number => Number(/ weight (\d)\]/.exec(decodeUtf8(value))?.[1] ?? 1);
   const own = kvs.filter(({ createRevision }) => createRevision === token);
   return own.every((kv) => {
     const older = kvs.filter((other) => nameOf(other) === nameOf(kv) && other.createRevision < token);
     const permits = Number(markOf(kv).split(" ")[1] ?? Infinity);
-    return older.length < permits && older.every((other) => markOf(other) === markOf(kv));
+    const taken = [...older, kv].reduce((sum, each) => sum + weightOf(each), 0);
+    return taken <= permits && older.every((other) => markOf(other) === markOf(kv));
   });
 }
 
@@ -274,10 +282,14 @@ class LiveClient implements Live<ToClient, ClientState> {
 
   async #acquire(at: number): Promise<void> {
     const call = this.#calls[at]!;
-    const { names, ...mode } = parse(call.call);
+    const { names, weight, ...mode } = parse(call.call);
     call.state = "waiting";
     try {
-      const held = await acquireHolder(this.#client, names, mode, { ttl: TTL, signal: call.abort.signal });
+      const held = await acquireHolder(this.#client, names, mode, {
+        ttl: TTL,
+        signal: call.abort.signal,
+        weight,
+      });
       Object.assign(call, { held, state: held?.token ?? "done" });
     } catch (error) {
       call.state = "done";

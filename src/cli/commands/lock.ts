@@ -15,6 +15,7 @@ export function registerLock(program: QuorateCommand): void {
     .option("--try", "exit with 75 instead of waiting if the lock is busy")
     .option("--read", "hold a read lock, together with other readers")
     .option("--permits <n>", "hold one of the n permits of a semaphore", wholeNumber(1))
+    .option("--weight <n>", "with --permits: hold n of the permits at once", wholeNumber(1))
     .option("--and <name>", "acquire this name too, without deadlock (repeatable)", append)
     .option("--status", "print the holders and the waiters instead")
     .examples(

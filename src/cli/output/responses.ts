@@ -341,13 +341,13 @@ export function formatHealth(rows: readonly EndpointHealth[], options: OutputOpt
 export function formatLockStatus({ holders, waiters, freePermits }: LockStatus, options: OutputOptions): string {
   const modeOf = (permits: number | undefined): string =>
     permits === undefined ? "exclusive" : permits === Infinity ? "read" : `semaphore ${permits}`;
-  const lineOf = (role: string, { kv, pid, host, fencingToken, permits }: LockQueueEntry): string => {
+  const lineOf = (role: string, { kv, pid, host, fencingToken, permits, weight = 1 }: LockQueueEntry): string => {
     const who = host === undefined ? quote(kv.value) : quoteText(`${pid}@${host}`);
     const token = fencingToken === undefined ? "" : `, token ${fencingToken}`;
-    return `${role}: ${who}, ${modeOf(permits)}${token}, lease ${formatId(kv.lease)}\n`;
+    return `${role}: ${who}, ${modeOf(permits)}${weight > 1 ? `, weight ${weight}` : ""}${token}, lease ${formatId(kv.lease)}\n`;
   };
-  const jsonOf = ({ kv, pid, host, fencingToken, permits }: LockQueueEntry): Json => {
-    return { mode: modeOf(permits), pid, host, fencingToken, lease: formatId(kv.lease), value: kv.text() };
+  const jsonOf = ({ kv, pid, host, fencingToken, permits, weight }: LockQueueEntry): Json => {
+    return { mode: modeOf(permits), weight, pid, host, fencingToken, lease: formatId(kv.lease), value: kv.text() };
   };
   // Readers have no limit, and an exclusive lock has no permits.
   const free = Number.isFinite(holders[0]?.permits) ? freePermits : undefined;

@@ -9,7 +9,7 @@ import { Election } from "../../../src/concurrency/election.ts";
 import { acquireLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
-import { acquireReadLock, acquireSemaphore } from "../../../src/concurrency/shared-lock.ts";
+import { acquireReadLock, acquireSemaphore, tryAcquireSemaphore } from "../../../src/concurrency/shared-lock.ts";
 import { MAIN, type Running, start, temporaryDir } from "../../support/cli.ts";
 import { listen } from "../../support/listen.ts";
 import { openNode } from "../../support/node.ts";
@@ -68,6 +68,22 @@ describe("quorate lock", () => {
     second.kill("SIGTERM");
     expect(await second.ended).toMatchObject({ code: 0, stderr: "" });
     expect((await client.get("jobs/", { prefix: true })).count).toBe(1);
+  });
+
+  test("--weight takes several permits, and --status shows it", async () => {
+    const { client, run } = await member();
+    const heavy = run("lock", "--permits", "10", "--weight", "8", "jobs");
+    await heavy.until(({ stdout }) => stdout.endsWith("\n\n"));
+    expect(await tryAcquireSemaphore(client, "jobs", 10, { weight: 3 })).toBeUndefined();
+    expect((await run("lock", "--status", "jobs").ended).stdout).toMatch(
+      /, semaphore 10, weight 8, .*\nfree permits: 2\n$/,
+    );
+    const { stdout } = await run("lock", "--status", "jobs", "-w", "json").ended;
+    expect(JSON.parse(stdout)).toMatchObject({ holders: [{ mode: "semaphore 10", weight: 8 }], freePermits: 2 });
+    for (const flags of [[], ["--permits", "1"]])
+      expect(await run("lock", "--weight", "2", ...flags, "jobs").ended).toMatchObject({ code: 128 });
+    heavy.kill("SIGTERM");
+    expect(await heavy.ended).toMatchObject({ code: 0, stderr: "" });
   });
 
   test("--read joins other readers, and gives its command no fencing token", async () => {

@@ -137,7 +137,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   config(
     "type-guard",
     "the result of a type guard replaces the value",
-    { in: "reader", find: "value !== input", replace: "false" },
+    { in: "eagerReader", find: "result.value !== input", replace: "false" },
     "fails the call",
   ),
   timeout(
@@ -671,7 +671,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   {
     id: "try-shared-refused",
     what: "a shared caller that only tries is refused by any key",
-    edits: [{ in: "acquireOnOwnLease", find: "isFree(seen, request.permits, waiter.lease)", replace: "false" }],
+    edits: [{ in: "acquireOnOwnLease", find: "isFree(seen, shareOf(request.value), waiter.lease)", replace: "false" }],
     probe: handover("are refused only by a holder"),
   },
   scheduled("crashes after", "once-skips-for-crashed", "a run is skipped for the key of a crashed run", {

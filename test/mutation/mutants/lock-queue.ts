@@ -94,13 +94,13 @@ export const LOCK_QUEUE_MUTANTS: readonly Mutant[] = [
   },
   shared("semaphore", "shared-one-more", "a semaphore admits one holder too many", {
     in: "mayHold",
-    find: "holders < (held ?? 1)",
-    replace: "holders <= (held ?? 0)",
+    find: "(held ?? 1) - taken",
+    replace: "(held ?? 0) + 1 - taken",
   }),
   shared("semaphore", "shared-one-less", "a semaphore leaves a permit unused", {
     in: "mayHold",
-    find: "holders < (held ?? 1)",
-    replace: "holders + 1 < (held ?? 1)",
+    find: "weight <=",
+    replace: "weight <",
   }),
   shared("read-write", "shared-overtake", "a reader overtakes a writer that waits", {
     in: "mayHold",
@@ -226,10 +226,53 @@ export const LOCK_QUEUE_MUTANTS: readonly Mutant[] = [
     "handover",
     "a view that misses",
   ),
+  shared("weights", "weight-counts-as-one", "a holder takes one permit, whatever its weight", {
+    in: "QueueView.#admit",
+    find: "this.#taken += entry.weight",
+    replace: "this.#taken += 1",
+  }),
+  shared("weights", "weight-need-not-fit", "a waiter needs only one free permit", {
+    in: "mayHold",
+    find: "weight <=",
+    replace: "1 <=",
+  }),
+  shared("try-weights", "weight-of-a-try", "a try leaves room for only one permit of its weight", {
+    in: "stillFree",
+    find: "- weight",
+    replace: "- 1",
+  }),
+  sharedTest(
+    "served in the order of arrival",
+    "weight-not-summed",
+    "lockStatus counts the keys, and not their weights",
+    { in: "countHolders", find: "taken += share.weight", replace: "taken += 1" },
+  ),
+  sharedTest(
+    "served in the order of arrival",
+    "weight-left-out",
+    "lockStatus takes each key beyond its limit for one permit",
+    { in: "lockStatus", find: "count > kvs.length", replace: "false" },
+  ),
+  sharedTest("of a try must fit", "weight-blocks-tries", "a try never succeeds beside a holder with a weight", {
+    in: "stillFree",
+    find: "|| hasWeights",
+    replace: "",
+  }),
+  sharedTest("that cannot be served", "weight-too-large", "a weight may exceed the permits", {
+    in: "checkOptions",
+    find: "weight > (permits ?? 1)",
+    replace: "false",
+  }),
+  {
+    id: "weight-not-marked",
+    what: "clients that know no weights take a heavy key for one permit",
+    edits: [{ in: "markOf", find: "weight === 1", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/lock-queue/sharing.test.ts", name: "the marks never change" },
+  },
   {
     id: "sim-semaphore",
     what: "a semaphore ignores its limit",
-    edits: [{ in: "mayHold", find: "holders < (held ?? 1)", replace: "held !== undefined" }],
+    edits: [{ in: "mayHold", find: "weight <= (held ?? 1) - taken", replace: "held !== undefined" }],
     probe: sim(3, { seconds: 10, workload: "semaphore", faults: [] }),
   },
   {

@@ -321,6 +321,55 @@ describe("a lock with several names", () => {
   });
 });
 
+describe("weights", () => {
+  const weightsOf = async (client: ClientView, limit?: number) => {
+    const { holders, waiters, freePermits } = await lockStatus(client, "s", { limit });
+    return [holders.map(({ weight }) => weight), waiters.map(({ weight }) => weight), freePermits];
+  };
+
+  test("are served in the order of arrival, and a release admits all that fit", async () => {
+    const { client } = await member();
+    const first = await acquireSemaphore(client, "s", 10, { weight: 6 });
+    const admitted: number[] = [];
+    const waiting = [];
+    for (const weight of [8, 1, 1, 2]) {
+      waiting.push(acquireSemaphore(client, "s", 10, { weight }).finally(() => admitted.push(weight)));
+      await queued(client, "s", 1 + waiting.length);
+    }
+    expect(await tryAcquireSemaphore(client, "s", 10)).toBeUndefined();
+    expect([await weightsOf(client), admitted]).toEqual([[[6], [8, 1, 1, 2], 0], []]);
+    await first.release();
+    const [heavy, light] = await Promise.all(waiting.slice(0, 3));
+    await light!.release();
+    expect([await weightsOf(client), admitted.includes(2)]).toEqual([[[8, 1], [2], 0], false]);
+    await heavy!.release();
+    await waiting[3];
+    expect(await weightsOf(client)).toEqual([[1, 2], [], 7]);
+    expect(await weightsOf(client, 1)).toEqual([[1], [], 7]);
+  });
+
+  test("of a try must fit, beside holders with and without a weight", async () => {
+    const { client } = await member();
+    const got = [];
+    for (const weight of [1, 6, 4, 2, 2, 1, 1])
+      got.push((await tryAcquireSemaphore(client, "s", 10, { weight })) !== undefined);
+    expect(got).toEqual([true, true, false, true, false, true, false]);
+    expect((await failure(acquireSemaphore(client, "s", 12, { weight: 2 }))).message).toContain("with 10 permits");
+  });
+
+  test("that cannot be served are rejected, and change nothing", async () => {
+    const { client } = await member();
+    for (const weight of [4, 0, -1, 1.5, Number.NaN, Infinity, "2" as never]) {
+      const error = await failure(withSemaphore(client, "s", 3, () => {}, { weight }));
+      expect(error).toMatchObject({ code: "INVALID_REQUEST", message: expect.stringContaining("weight") });
+    }
+    for (const acquire of [acquireLock, acquireReadLock])
+      expect((await failure(acquire(client, "s", { weight: 1 } as never))).code).toBe("INVALID_REQUEST");
+    expect(await withSemaphore(client, "s", 3, () => "all", { weight: 3 })).toBe("all");
+    await expectNothingLeft(client);
+  });
+});
+
 describe("lockStatus", () => {
   test("lists holders and waiters in order, with their process, token and free permits", async () => {
     const { client } = await member();

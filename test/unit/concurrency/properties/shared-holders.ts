@@ -24,7 +24,7 @@ export class SharedHolders {
   async hold(machine: Machine, step: ShareStep): Promise<void> {
     const scene = this.#scene;
     const { client } = machine;
-    const { names, permits, holdMs, throws, limit } = step;
+    const { names, permits, weight, holdMs, throws, limit } = step;
     const options = { ...scene.optionsOf(machine, limit), ttl: TTL };
     let hasRun = false;
     const job = async (lock: Handle): Promise<void> => {
@@ -40,7 +40,7 @@ export class SharedHolders {
         ? tryAcquireLock(client, names, options)
         : permits === Infinity
           ? tryAcquireReadLock(client, names, options)
-          : tryAcquireSemaphore(client, names, permits, options));
+          : tryAcquireSemaphore(client, names, permits, { ...options, weight }));
       if (lock !== undefined) await job(lock);
       return;
     }
@@ -48,7 +48,7 @@ export class SharedHolders {
       ? withLock(client, names, job, options)
       : permits === Infinity
         ? withReadLock(client, names, job, options)
-        : withSemaphore(client, names, permits, job, options)
+        : withSemaphore(client, names, permits, job, { ...options, weight })
     ).catch((error: unknown) => {
       const isRejected = StoreError.is(error) && error.outcome === "rejected";
       scene.require(!hasRun || !isRejected, 'a call says "rejected" although its function has run');
@@ -63,7 +63,8 @@ export class SharedHolders {
     const holder = { step, machine: machine.name, lock };
     for (const name of knows(holder) ? step.names : []) {
       const others = this.#all.filter((other) => other.step.names.includes(name) && knows(other));
-      scene.require(others.length < (step.permits ?? 1), `${name} has more holders than permits`);
+      const taken = [...others, holder].reduce((sum, { step }) => sum + (step.weight ?? 1), 0);
+      scene.require(taken <= (step.permits ?? 1), `${name} has more holders than permits`);
       scene.require(
         others.every((other) => other.step.permits === step.permits),
         `${name} has holders of different kinds`,

@@ -31,6 +31,8 @@ export interface ShareStep {
   readonly names: readonly string[];
   /** Infinity for a reader, and undefined for an exclusive holder. */
   readonly permits: number | undefined;
+  /** Only for a semaphore. Default 1. */
+  readonly weight?: number;
   readonly tries: boolean;
   readonly holdMs: number;
   readonly throws: boolean;
@@ -133,6 +135,9 @@ const share = (names: readonly string[], ...permits: ShareStep["permits"][]): fc
   });
 /** Some callers disagree about the permits. */
 const permit = share(["lock/a"], 2, 2, 2, 2, 2, 2, 3, undefined);
+const weighted = fc
+  .tuple(share(["lock/a"], 4), fc.constantFrom(1, 1, 2, 3, 4))
+  .map(([step, weight]): Action => ({ ...(step as ShareStep), weight }));
 const readOrWrite = share(["lock/a"], Infinity, Infinity, undefined);
 const several = share(["lock/a", "lock/b", "lock/c"], undefined, undefined, undefined, Infinity);
 const once: fc.Arbitrary<Action> = fc.record({ kind: kind("initializeOnce"), runMs: time, throws: seldom, limit });
@@ -172,7 +177,7 @@ export const PROGRAMS = {
   stm: programs(short, stm, stm, stm, stm, stm, stm, write, write, write, wide, compact, fault),
   locks: programs(time, hold, hold, hold, deletion("lock/"), compact, fault),
   "shared locks": fc.oneof(
-    ...[permit, readOrWrite, several].map((one) =>
+    ...[permit, weighted, readOrWrite, several].map((one) =>
       programs(short, one, one, one, one, one, deletion("lock/"), compact, fault),
     ),
   ),
