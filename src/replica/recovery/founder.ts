@@ -13,7 +13,6 @@ import {
   uploadsOf,
 } from "../../backup/catalog.ts";
 import { twoHistories } from "../../backup/chain.ts";
-import type { Moment, MomentLookup } from "../../backup/moment.ts";
 import type { Position } from "../../backup/names.ts";
 import { newestGeneration } from "../../backup/ownership.ts";
 import { unlessAborted } from "../../base/abort.ts";
@@ -111,8 +110,8 @@ export class Founder {
    * does not list the target.
    */
   uploads: Uploads | undefined;
+  readonly catalog: Catalog | undefined;
   readonly #options: FounderOptions;
-  readonly #catalog: Catalog | undefined;
   /** The periodic read of the backup target. Its argument says whether to list the backups as well as the marker. */
   readonly #polled: Polled<boolean, Contents> | undefined;
   /** This process's last attempt to create a marker. A retry for the same generation uses the same peer id. */
@@ -127,7 +126,7 @@ export class Founder {
   constructor(options: FounderOptions) {
     this.#options = options;
     this.claims = options.claims;
-    const catalog = (this.#catalog = options.target && new Catalog(options, options.target));
+    const catalog = (this.catalog = options.target && new Catalog(options, options.target));
     this.corrupt = catalog?.corrupt ?? new Set();
     this.#polled = catalog && new Polled(options, "reading the backup target", (lists) => this.#poll(catalog, lists));
   }
@@ -176,25 +175,15 @@ export class Founder {
 
   /** Reads the target now, with all its markers. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
   async read(): Promise<Contents | undefined> {
-    if (this.#catalog === undefined) return undefined;
-    const contents = await this.#list(this.#catalog, true);
-    this.#catalog.requireKnownFormat();
+    if (this.catalog === undefined) return undefined;
+    const contents = await this.#list(this.catalog, true);
+    this.catalog.requireKnownFormat();
     return contents;
-  }
-
-  /** After this, `read` shows all earlier uploads. Throws `UNAVAILABLE`. */
-  awaitFreshListing(pause: () => Promise<unknown>): Promise<void> {
-    return this.#catalog!.awaitFreshListing(pause);
   }
 
   withoutCorrupt(contents: Contents | undefined): Contents | undefined {
     if (contents === undefined || this.corrupt.size === 0) return contents;
     return { ...contents, ...contentsOf(contents.marker, uploadsOf(contents), this.corrupt) };
-  }
-
-  /** Finds the backed-up state at the moment `to` in the backup target. Throws `UNAVAILABLE` or `FORMAT_TOO_NEW`. */
-  lookUp(to: Moment): Promise<MomentLookup> {
-    return this.#catalog!.lookUp(to);
   }
 
   /** The earlier runs of `recover --to` that have gone back to this same state, newest first. Throws `UNAVAILABLE`. */
@@ -206,21 +195,13 @@ export class Founder {
     const generations = new Set(uploads.map(({ generation }) => generation).filter((each) => !restarts.has(each)));
     const runs: EarlierRun[] = [];
     for (const generation of [...generations].sort((a, b) => b - a)) {
-      const marker = await this.#catalog!.markerOf(generation);
+      const marker = await this.catalog!.markerOf(generation);
       const before = contents.backups.find((each) => each.generation < generation);
       if (marker?.wentBackTo === state.revision && before !== undefined) {
         runs.push({ revision: marker.revision, undoRevision: before.revision });
       }
     }
     return runs;
-  }
-
-  /**
-   * Reads a whole chain of backups that restores this state, and adds any corrupt objects to `corrupt`. Throws
-   * `UNAVAILABLE` or `FORMAT_TOO_NEW`.
-   */
-  verify(state: Position): Promise<History> {
-    return this.#catalog!.verify(state);
   }
 
   /** Cancels the founding in flight. Does nothing if it has already tried to create the marker, and so may have won. */
@@ -230,7 +211,7 @@ export class Founder {
 
   close(): void {
     this.#polled?.close();
-    this.#catalog?.abort();
+    this.catalog?.abort();
   }
 
   /**
@@ -277,10 +258,10 @@ export class Founder {
       config.peerUrl === undefined ? [] : [config.peerUrl],
     );
     const sealed = source?.replica !== undefined && own?.kind === "sealed" ? own.machine : undefined;
-    this.#catalog?.requireKnownFormat();
+    this.catalog?.requireKnownFormat();
     // Test the target's create-if-absent now, and not as part of the claim. Until the claim is sent, a replica that
     // closes may give up at once.
-    if (this.#catalog !== undefined) await unlessAborted(this.#catalog.probe(), signal, () => signal.reason);
+    if (this.catalog !== undefined) await unlessAborted(this.catalog.probe(), signal, () => signal.reason);
     const copy = sealed === undefined ? await this.#copy(founding, own, signal, peerId, command) : undefined;
     const recoveryRevision =
       copy?.recoveryRevision ?? command.recovery?.revision ?? sealed!.generation.recoveryRevision;
@@ -294,7 +275,7 @@ export class Founder {
     // may stall for long.
     if (founding.kind === "recovery") await this.#requireStillDown(founding, signal);
     signal.throwIfAborted();
-    this.#catalog?.requireKnownFormat();
+    this.catalog?.requireKnownFormat();
     this.#preparing = undefined;
     this.#logUndo(founding, own);
     await this.#claimMarker(founding, peerId);
@@ -322,14 +303,9 @@ export class Founder {
         ? fromMember(own.raftHost, signal, create)
         : fail("lifecycle", "the founder has no data");
     }
+    const { time } = source.position;
     const restore = ({ base, file, log }: ChainContent): Promise<FounderCopy> =>
-      restoreFounder(
-        world,
-        peerId,
-        command,
-        { base, file: until(signal, file), log: until(signal, log) },
-        source.position.time,
-      );
+      restoreFounder(world, peerId, command, { base, file: until(signal, file), log: until(signal, log) }, time);
     const restoreUnlessForked = async (content: ChainContent, other: History["other"]): Promise<FounderCopy> => {
       // Do not restart by itself if the target has two histories. The seal may be that of a copy of the cluster, and
       // only an operator knows which is right.
@@ -339,7 +315,7 @@ export class Founder {
       }
       return restore(content);
     };
-    return this.#catalog!.readChain(source.position, restoreUnlessForked, signal);
+    return this.catalog!.readChain(source.position, restoreUnlessForked, signal);
   }
 
   /**
@@ -385,7 +361,7 @@ export class Founder {
   }
 
   async #storeClaim(generation: number, peerId: ClusterId): Promise<void> {
-    if (this.#catalog === undefined) return;
+    if (this.catalog === undefined) return;
     // Store the claim only just before it is sent, so that no earlier copy of the directory has it.
     this.claims = withClaim(this.claims, peerId);
     await writeClaims(this.#options.disk, this.claims);
@@ -406,7 +382,7 @@ export class Founder {
       const asking = isLeaderAlive(newestGeneration(down.contents), signal);
       if (await unlessAborted(asking, signal, () => signal.reason)) throw cancelled(`${HAS_QUORUM} again`);
     }
-    const contents = await unlessAborted(this.#list(this.#catalog!, false), signal, () => signal.reason);
+    const contents = await unlessAborted(this.#list(this.catalog!, false), signal, () => signal.reason);
     if (hasUploadAfter(contents, newestUpload(down.contents))) throw cancelled(UPLOADS_AGAIN);
   }
 
@@ -416,13 +392,13 @@ export class Founder {
    */
   async #claimMarker(founding: Founding, peerId: ClusterId): Promise<void> {
     const { clock, config } = this.#options;
-    if (this.#catalog === undefined) return;
+    if (this.catalog === undefined) return;
     const { id, generation } = founding;
     const revision = firstRevisionOf(founding);
     const time = Math.round(clock.wallNow());
     const wentBackTo = isRecovery(founding) ? founding.chosen?.position.revision : undefined;
     const marker = { id, peerId, clusterToken: config.clusterToken, generation, revision, time, wentBackTo };
-    const winner = await this.#catalog.claim({ ...marker, kept: keptBy(founding) }).catch((error: unknown) => {
+    const winner = await this.catalog.claim({ ...marker, kept: keptBy(founding) }).catch((error: unknown) => {
       // The outcome is unknown: the marker may have been created, and then stops the old generation.
       throw withOutcome(error, "unknown");
     });

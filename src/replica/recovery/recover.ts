@@ -75,15 +75,18 @@ export interface RecoveringReplica {
   isLeaderAlive(generation: number): Promise<boolean>;
 }
 
+type Call = RecoveringReplica & { readonly request: RecoveryRequest };
+
 /** Implements `Node.recover`: starts the next generation from the newest state, or from the moment in `request.to`. */
 export async function recover(replica: RecoveringReplica, given: RecoveryRequest): Promise<Recovery> {
   const { to, isForwarded, generation: named, hasAskedLeader, gone, ...options } = given;
   check(RECOVER_OPTIONS, { ...options, gone });
   const { peerUrl } = replica.currentFacts()[0].config;
   const request = { ...given, gone: peerUrl === undefined ? [] : gone?.map((address) => peerUrlOf(address, peerUrl)) };
+  const call = { ...replica, request };
   if (to !== undefined) {
     check(text, to, "to");
-    return goBack(replica, request, parseMoment(to));
+    return goBack(call, parseMoment(to));
   }
   const { clock, founder } = replica;
   const { dryRun = false, lockDelayMs } = options;
@@ -94,14 +97,14 @@ export async function recover(replica: RecoveringReplica, given: RecoveryRequest
   if (contents !== undefined) {
     // Check the replica's own reasons against a recovery first, because asking through the target for a live leader
     // takes long.
-    await waitOutObjections(replica, contents, request);
-    await requireSilence(replica, contents, request);
+    await waitOutObjections(call, contents);
+    await requireSilence(call, contents);
     contents = await read(founder, generation);
   }
   const down = contents && { at: clock.now(), contents };
   const verified = new Set<string>();
   for (;;) {
-    await waitOutObjections(replica, contents, request);
+    await waitOutObjections(call, contents);
     // Check the reasons against a recovery once more. The founding must begin with no `await` after this check.
     const [facts, search] = replica.currentFacts();
     const sources = recoverySourcesOf(facts, search, founder.withoutCorrupt(contents), request);
@@ -121,7 +124,7 @@ export async function recover(replica: RecoveringReplica, given: RecoveryRequest
     }
     if (!mayVote(policy, name)) throw refusal(`${name} is not in the list of peers`);
     if (position !== undefined && survivor === undefined && !verified.has(nameOf(position))) {
-      const { other } = await founder.verify(position);
+      const { other } = await founder.catalog!.verify(position);
       if (other !== undefined) throw refusal(whyNotChosen(position, other, plan));
       verified.add(nameOf(position));
       continue;
@@ -150,37 +153,33 @@ function whyNotChosen(newest: Backup, other: Backup, { rollback }: RecoveryPlan)
  * Carries out `recover --to`. If the cluster has a leader, the leader does it. Otherwise it is a recovery from the
  * chosen backup.
  */
-async function goBack(replica: RecoveringReplica, request: RecoveryRequest, to: Moment): Promise<Recovery> {
-  const contents = await read(replica.founder, request.generation);
+async function goBack(call: Call, to: Moment): Promise<Recovery> {
+  const { request } = call;
+  const contents = await read(call.founder, request.generation);
   if (contents === undefined) throw refusal("only a cluster with the option backup can go back");
   const generation = newestGeneration(contents);
-  const facts = await waitForLeaderOrLoss(replica, contents, request);
+  const facts = await waitOutObjections(call, contents, true);
   const leader = leaderOf(facts);
   if (leader !== undefined) {
     if (request.isForwarded === true) throw refusal(NEW_LEADER);
     // A leader needs no `gone`, and one of release 0.1.0 would reject it.
-    return replica.forward(leader.peerUrl, { ...request, generation, gone: undefined });
+    return call.forward(leader.peerUrl, { ...request, generation, gone: undefined });
   }
   // Refuse a time in the future: the writes until then would be lost, and a wrong time zone is the likely cause.
-  if ("time" in to && to.time > replica.clock.wallNow()) throw refusal("that moment is in the future");
-  const uploadedRevision = isLeader(facts) ? await uploadUpTo(replica, to) : undefined;
-  if (uploadedRevision === undefined) await requireSilence(replica, contents, request);
-  return foundAt(replica, to, { ...request, generation }, uploadedRevision);
+  if ("time" in to && to.time > call.clock.wallNow()) throw refusal("that moment is in the future");
+  const uploadedRevision = isLeader(facts) ? await uploadUpTo(call, to) : undefined;
+  if (uploadedRevision === undefined) await requireSilence(call, contents);
+  return foundAt(call, to, generation, uploadedRevision);
 }
 
 /**
  * Founds the next generation from the backup at the moment `to`. `uploadedRevision` is set if this replica leads the
  * running cluster, and has uploaded its writes up to that revision.
  */
-async function foundAt(
-  replica: RecoveringReplica,
-  to: Moment,
-  request: RecoveryRequest,
-  uploadedRevision: number | undefined,
-): Promise<Recovery> {
-  const { generation, dryRun = false, lockDelayMs } = request;
+async function foundAt(call: Call, to: Moment, generation: number, uploadedRevision?: number): Promise<Recovery> {
+  const { clock, founder, request } = call;
+  const { dryRun = false, lockDelayMs } = request;
   const mustSeal = uploadedRevision !== undefined;
-  const { clock, founder } = replica;
   const [at, before] = [clock.now(), await read(founder, generation)];
   const { position, isNewest, other } = await verifiedAt(founder, to);
   if (mustSeal && isNewest && position.revision < uploadedRevision) {
@@ -195,7 +194,7 @@ async function foundAt(
     mayLackWrites: isNewest && !mustSeal && mayHaveLeader(contents),
   };
   // Take the facts now. The founding must begin with no `await` after they are checked.
-  const [facts, search] = replica.currentFacts();
+  const [facts, search] = call.currentFacts();
   const sources = mustSeal
     ? recoverySourcesOfLeader(facts, contents)
     : recoverySourcesOf(facts, search, contents, request);
@@ -208,8 +207,8 @@ async function foundAt(
     : ({ kind: "recovery", ...plan, down: { at, contents: founder.withoutCorrupt(before)! } } as const);
   const recovery = { ...describe(founding), corrupt: [...founder.corrupt] };
   if (dryRun) return recovery;
-  const own = replica.data();
-  await replica.found(founding);
+  const own = call.data();
+  await call.found(founding);
   return { ...recovery, ...undoOf(chosen, newestRevisionBefore(founding, own)) };
 }
 
@@ -222,11 +221,11 @@ async function verifiedAt(
   to: Moment,
 ): Promise<Pick<ChosenBackup, "position" | "other"> & { isNewest: boolean }> {
   for (;;) {
-    const lookup = await founder.lookUp(to);
+    const lookup = await founder.catalog!.lookUp(to);
     if (lookup.kind === "gap" || lookup.kind === "contradiction")
       throw refusal(whyNotFound(lookup, to, [...founder.corrupt]));
     const known = founder.corrupt.size;
-    const { chain, other } = await founder.verify(lookup.state);
+    const { chain, other } = await founder.catalog!.verify(lookup.state);
     if (chain !== undefined) return { position: lookup.state, other, isNewest: lookup.kind === "newest" };
     if (founder.corrupt.size === known) throw refusal("a backup was deleted while it was read: try again");
   }
@@ -238,38 +237,19 @@ function leaderOf({ peers, view, isOver }: ReplicaFacts): Report | undefined {
 }
 
 /**
- * Waits until the cluster has a leader, or is down so that a recovery is allowed. During an election, neither is true.
- * Refuses if that lasts.
- */
-async function waitForLeaderOrLoss(
-  replica: RecoveringReplica,
-  contents: Contents,
-  request: RecoveryRequest,
-): Promise<ReplicaFacts> {
-  const { clock } = replica;
-  for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
-    const [facts, search] = replica.currentFacts();
-    const sources = recoverySourcesOf(facts, search, contents, request);
-    if (isLeader(facts) || leaderOf(facts) !== undefined || !isObjection(sources)) return facts;
-    if (clock.now() >= deadline)
-      throw refusal(sources.kind === "quorum" ? `${sources.why}, but no leader` : sources.why);
-  }
-}
-
-/**
  * For the leader: uploads its latest writes, because the moment `to` may be after its last upload. Returns the revision
  * up to which the backups now reach.
  */
-async function uploadUpTo(replica: RecoveringReplica, to: Moment): Promise<number> {
-  const { clock } = replica;
-  const own = replica.data();
+async function uploadUpTo(call: Call, to: Moment): Promise<number> {
+  const { clock } = call;
+  const own = call.data();
   if (own?.kind !== "running" || own.backups === undefined) throw refusal(NEW_LEADER);
   const { revision, changedAt } = own.raftHost.machine;
   if ("revision" in to && to.revision > revision) {
     throw refusal(`that moment is in the future. The cluster is at revision ${revision}`);
   }
-  for (const deadline = clock.now() + CATCH_UP_MS; !own.backups.uploadUpTo(changedAt); await replica.pause(RETRY_MS)) {
-    if (!isLeader(replica.currentFacts()[0])) throw refusal(NEW_LEADER);
+  for (const deadline = clock.now() + CATCH_UP_MS; !own.backups.uploadUpTo(changedAt); await call.pause(RETRY_MS)) {
+    if (!isLeader(call.currentFacts()[0])) throw refusal(NEW_LEADER);
     if (!own.backups.hasTarget || clock.now() >= deadline)
       throw refusal(`its last writes are in no backup (${own.backups.whyIncomplete})`);
   }
@@ -284,17 +264,18 @@ async function read(founder: Founder, generation: number | undefined): Promise<C
   return contents;
 }
 
-/** Waits a few seconds for all reasons against a recovery to go away, and refuses the recovery if one remains. */
-async function waitOutObjections(
-  replica: RecoveringReplica,
-  contents: Contents | undefined,
-  request: RecoveryRequest,
-): Promise<void> {
-  const { clock } = replica;
-  for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await replica.pause(RETRY_MS)) {
-    const sources = recoverySourcesOf(...replica.currentFacts(), contents, request);
-    if (!isObjection(sources)) return;
-    if (clock.now() >= deadline) throw refusal(sources.why);
+/**
+ * Waits a few seconds for all reasons against a recovery to go away, and refuses the recovery if one remains. With
+ * `orLeader`, a leader ends the wait too. During an election, neither is true.
+ */
+async function waitOutObjections(call: Call, contents: Contents | undefined, orLeader = false): Promise<ReplicaFacts> {
+  const { clock, request } = call;
+  for (const deadline = clock.now() + RECOVER_WAIT_MS; ; await call.pause(RETRY_MS)) {
+    const [facts, search] = call.currentFacts();
+    const sources = recoverySourcesOf(facts, search, contents, request);
+    if (!isObjection(sources) || (orLeader && (isLeader(facts) || leaderOf(facts) !== undefined))) return facts;
+    if (clock.now() >= deadline)
+      throw refusal(sources.why + (orLeader && sources.kind === "quorum" ? ", but no leader" : ""));
   }
 }
 
@@ -303,14 +284,14 @@ async function waitOutObjections(
  * uploads nothing, so this also puts a request into the target, to which a live leader responds. Afterwards, a listing
  * shows all uploads.
  */
-async function requireSilence(replica: RecoveringReplica, contents: Contents, request: RecoveryRequest): Promise<void> {
-  if (mayHaveLeader(contents) && !request.hasAskedLeader) await requireNoLeader(replica, contents);
-  await replica.founder.awaitFreshListing(() => replica.pause(SEARCH_INTERVAL_MS).then(replica.currentFacts));
-  if (mayHaveLeader(contents)) await requireNoFurtherUpload(replica, contents, request);
+async function requireSilence(call: Call, contents: Contents): Promise<void> {
+  if (mayHaveLeader(contents) && !call.request.hasAskedLeader) await requireNoLeader(call, contents);
+  await call.founder.catalog!.awaitFreshListing(() => call.pause(SEARCH_INTERVAL_MS).then(call.currentFacts));
+  if (mayHaveLeader(contents)) await requireNoFurtherUpload(call, contents);
 }
 
-async function requireNoLeader(replica: RecoveringReplica, contents: Contents): Promise<void> {
-  if (await replica.isLeaderAlive(newestGeneration(contents))) {
+async function requireNoLeader(call: Call, contents: Contents): Promise<void> {
+  if (await call.isLeaderAlive(newestGeneration(contents))) {
     throw refusal(`${HAS_QUORUM}, which this replica does not reach`);
   }
 }
@@ -319,22 +300,18 @@ async function requireNoLeader(replica: RecoveringReplica, contents: Contents): 
  * After a recent upload, waits until the next one is overdue, and refuses the recovery if one arrives, or if a leader
  * responds. The recent upload alone proves nothing: it may be the last one of a leader that has lost its quorum.
  */
-async function requireNoFurtherUpload(
-  replica: RecoveringReplica,
-  contents: Contents,
-  request: RecoveryRequest,
-): Promise<void> {
-  const { clock, log } = replica;
+async function requireNoFurtherUpload(call: Call, contents: Contents): Promise<void> {
+  const { clock, log } = call;
   const startedAt = clock.now();
-  let overdueAt = uploadOverdueAt(replica.currentFacts()[0]);
+  let overdueAt = uploadOverdueAt(call.currentFacts()[0]);
   if (startedAt >= overdueAt) return;
   log.warn({ seconds: Math.ceil(Math.max(overdueAt - startedAt, LEADER_WAIT_MS) / 1_000) }, AWAITS_UPLOAD);
   for (;;) {
     // The question for a leader comes last, so that it also finds an idle leader that has come back during the wait.
     const isLastStep = overdueAt - clock.now() <= LEADER_WAIT_MS;
-    await (isLastStep ? requireNoLeader(replica, contents) : replica.pause(RETRY_MS));
-    await waitOutObjections(replica, contents, request);
-    const [facts] = replica.currentFacts();
+    await (isLastStep ? requireNoLeader(call, contents) : call.pause(RETRY_MS));
+    await waitOutObjections(call, contents);
+    const [facts] = call.currentFacts();
     if ((facts.uploads?.arrivedAt ?? -Infinity) > startedAt + LATE_UPLOAD_MS) throw refusal("it still uploads backups");
     // The replica forgets the uploads whenever it hears of a leader. That must not shorten the wait.
     overdueAt = Math.max(overdueAt, uploadOverdueAt(facts));

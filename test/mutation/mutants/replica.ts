@@ -482,7 +482,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   pilot(
     "recovers-without-asking",
     "a call at a replica does not ask for a leader",
-    { in: "requireSilence", find: "!request.hasAskedLeader", replace: "false" },
+    { in: "requireSilence", find: "!call.request.hasAskedLeader", replace: "false" },
     "although it is idle",
     "requests",
   ),
@@ -730,7 +730,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   backup(
     "recovers-from-newer-target",
     "recover offers a backup, although the newest ones may have a later format",
-    { in: "Founder.read", find: "this.#catalog.requireKnownFormat();", replace: "" },
+    { in: "Founder.read", find: "this.catalog.requireKnownFormat();", replace: "" },
     "recover refuses, and nothing advises it",
   ),
   restart(
