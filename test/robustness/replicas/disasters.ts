@@ -232,15 +232,18 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: StoreName) => 
       await platform.settled(3);
     });
     load.mayFail = true;
-    await step("all replicas are killed, and start with their disks while it is still down", async () => {
+    await step("all replicas are killed, and wait with their disks while it is still down", async () => {
       const { replicas } = platform;
       await signalAll(platform, replicas, "SIGKILL");
-      await Promise.all(replicas.map(({ machine }) => platform.startReady(machine)));
-      await comeBack(run, 3);
+      const started = await Promise.all(replicas.map(({ machine }) => platform.start(machine)));
+      await platform.until("they say so", () =>
+        started.every(({ probe }) => /gone for good/.test(probe?.reason ?? "")),
+      );
     });
-    await step("it returns, and gets a new backup", async () => {
+    await step("it returns: they go on, and it gets a new backup", async () => {
       const returnedAt = Date.now();
       await server.start();
+      await comeBack(run, 3);
       await platform.until("there is a new backup", async () => ((await newestBackup(server))?.time ?? 0) > returnedAt);
     });
     await step("after a clean stop, new replicas wait for it", async () => {

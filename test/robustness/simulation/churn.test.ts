@@ -67,12 +67,16 @@ test.for<ChurnOptions>([
 test.for<ChurnOptions>([
   { seed: 15, bootstrap: "discovery", restores: "target up" },
   { seed: 16, bootstrap: "list", restores: "target down" },
-])("a cluster stops after a restore of all disks, with the $restores (seed $seed)", async (options) => {
-  const defaults = { nodes: 3, backup: true, severity: "survivable", workload: "kv", seconds: 3 } as const;
-  const { verdicts, rareEvents } = await simulateChurn({ ...defaults, faults: ["power loss of all"], ...options });
-  expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
-  expect(rareEvents["restored disks"]).toBe(1);
-});
+])(
+  "a cluster outlives its copy, and stops after a restore of all disks, with the $restores (seed $seed)",
+  async (options) => {
+    const defaults = { nodes: 3, backup: true, severity: "survivable", workload: "kv", seconds: 3 } as const;
+    const faults = ["power loss of all"];
+    const { verdicts, rareEvents } = await simulateChurn({ ...defaults, faults, copies: true, ...options });
+    expect(Object.entries(verdicts).filter(([, { verdict }]) => verdict !== "ok")).toEqual([]);
+    expect([rareEvents.copies, rareEvents["restored disks"]]).toEqual([1, 1]);
+  },
+);
 
 test("a voter that has missed the swaps of all other voters catches up (seed 451016986)", {
   tags: ["nightly"],

@@ -41,15 +41,13 @@ export async function restoreDisks(
   };
 
   if (!(await isBackedUp(await put("on the disks")))) return ["no backup"];
-  // With a target that is down, a member serves only if its state says that the cluster has used this target.
-  await world.runFor(3_000);
   const disks = fleet.names.map((host) => world.host(host).disk.checkpoint());
-  // The restored cluster may use the term of this election again.
+  // The backups then have a later term than the disks.
   if (random() < 0.5) {
     fleet.transferLeadership();
     await world.runFor(3_000);
   }
-  let highest = await put("in the target");
+  const highest = await put("in the target");
   if (!(await isBackedUp(highest))) return ["no backup"];
   crash();
   for (const putBack of disks) putBack();
@@ -57,10 +55,11 @@ export async function restoreDisks(
   if (isTargetDown) fleet.failTarget(fleet.pick(["down", "hanging"] as const));
   await start();
   if (isTargetDown) {
-    if (!(await holdsSoon(() => fleet.isReady))) return ["the cluster does not serve without its target"];
-    for (let n = randomInt(random, 0, 30); n > 0; n--) highest = Math.max(highest, await put("lost"));
+    await world.runFor(20_000 * random());
+    if (fleet.leader !== undefined) return ["the cluster has a leader without its target"];
     fleet.failTarget(undefined);
-  } else if ((await put("lost").catch(() => undefined)) !== undefined) return ["the cluster has served"];
+  }
+  if ((await put("lost").catch(() => undefined)) !== undefined) return ["the cluster has served"];
   const hasStopped = (): boolean => fleet.running.every((pod) => fleet.stateOf(pod)?.reason?.includes(ROLLED_BACK));
   if (!(await holdsSoon(hasStopped))) return ["the cluster has not stopped"];
   if (random() < 0.5) {

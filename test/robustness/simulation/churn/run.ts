@@ -7,6 +7,7 @@ import { randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import type { Logger } from "../../../../src/platform/log.ts";
 import { isJoint } from "../../../../src/raft/membership.ts";
+import { NO_ELECTION } from "../../../../src/replica/election-gate.ts";
 import { ROLLED_BACK } from "../../../../src/state-machine/generation-errors.ts";
 import { checkLinearizability } from "../../../../src/testing/checkers/linearizability.ts";
 import { OK, type Verdict, violation } from "../../../../src/testing/checkers/verdict.ts";
@@ -21,6 +22,7 @@ import { errorsAsViolations } from "../../framework/loads.ts";
 import { Nemesis } from "../../framework/nemesis.ts";
 import type { SimReport } from "../simulate.ts";
 import { Applications, CHURN_WORKLOADS } from "./applications.ts";
+import { startCopies } from "./copies.ts";
 import { Churn, drawFaults, type Severity } from "./faults.ts";
 import { type Bootstrap, Fleet, type Pod } from "./fleet.ts";
 import { drawRestore, restoreDisks } from "./restored-disks.ts";
@@ -44,6 +46,8 @@ export interface ChurnOptions {
   readonly goesBack?: boolean | undefined;
   /** With a backup target: the run ends with a restore of all disks, while the target is up or down. Default with `faults`: "no". */
   readonly restores?: "no" | "target up" | "target down" | undefined;
+  /** With a backup target: copies of all disks start beside the cluster, before that restore. Default with `faults`: false. */
+  readonly copies?: boolean | undefined;
   /** These faults are not drawn. So a seed that has found a bug keeps its run when faults are added. */
   readonly without?: readonly string[];
 }
@@ -229,6 +233,13 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
       allSnapshotUploads > dueSnapshots ? [`${allSnapshotUploads} were uploaded, and ${dueSnapshots} due`] : [],
     );
   }
+  const copies = options.copies ?? (options.faults === undefined && world.random("drill")() < 0.4);
+  if (isRecovered && hasBackup && copies) {
+    events.copies = 1;
+    verdicts["a copy never leads, and its original goes on"] = unless(
+      await startCopies(fleet).catch((error) => [String(error)]),
+    );
+  }
   const restores = options.restores ?? (options.faults === undefined ? drawRestore(world.random("restore")) : "no");
   // Last, because this fault breaks the guarantees above.
   if (isRecovered && hasBackup && restores !== "no") {
@@ -372,7 +383,7 @@ function logInto(events: Record<string, number>, note: (message: string, detail:
     if (message === "started the cluster" || message === "recovered the cluster") founded = fields.generation;
     if (message === "going on with the data on this disk")
       count(fields.generation === founded ? "restart in place" : "join in place");
-    if (message.startsWith(ROLLED_BACK)) count("rollback");
+    if (message.startsWith(ROLLED_BACK) || message === NO_ELECTION) count("rollback");
     if (message.startsWith("the cluster has started again without this member")) count("replaced disk");
   };
   return { debug() {}, info: record, warn: record, error: record };
