@@ -184,13 +184,14 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     test("shows the holder and the waiters of a lock", async () => {
       const over = new AbortController();
       onTestFinished(() => over.abort());
-      await acquireLock(client, "jobs/nightly");
+      await using _lock = await acquireLock(client, "jobs/nightly");
       acquireLock(client, "jobs/nightly", { signal: over.signal }).catch(() => {});
       const page = await open(cluster.members[0]!, "locks");
       await page.getByRole("heading", { name: "jobs/nightly" }).waitFor();
       await page.getByRole("img", { name: "holder" }).waitFor();
       await page.getByRole("img", { name: "waiter 1" }).waitFor();
       await page.getByText(/^since (about|before) \d\d:\d\d, fencing token/).waitFor();
+      over.abort();
     });
 
     test("shows all holders of a semaphore", async () => {
@@ -797,7 +798,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     for (const value of ["1", "2", "3"]) await client.put("shop/price", value);
     await client.put("shop/lost", "precious");
     await client.delete("shop/lost");
-    await acquireLock(client, "jobs/nightly");
+    const lock = await acquireLock(client, "jobs/nightly");
     const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
     await ui.until(({ stdout }) => stdout.includes("\n"));
     const page = await open({ clientUrl: ui.stdout.trim().replace(/\/ui\/$/, "") }, "cluster");
@@ -830,6 +831,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.goto(`${ui.stdout.trim()}#/locks`);
     await page.getByRole("heading", { name: "jobs/nightly" }).waitFor();
     await page.getByLabel("holder").waitFor();
+    await lock.release();
     await page.goto(`${ui.stdout.trim()}#/changes`);
     await isLive(page);
     await client.put("news", "1");
