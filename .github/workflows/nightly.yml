@@ -15,6 +15,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          fetch-depth: 0 # a test builds the last release
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run --nightly
       - if: failure()

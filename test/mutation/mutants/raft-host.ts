@@ -68,6 +68,13 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
     { in: "foundRecovery", find: "delaysByTtl: true", replace: "delaysByTtl: false" },
     "each lock waits for its own TTL",
   ),
+  pilot(
+    "offers-recovery-in-place",
+    "a member of an earlier release gets a command that it cannot read",
+    { in: "offered", find: "origin.command.recovery === undefined", replace: "true" },
+    "the others join with a snapshot",
+    "restart",
+  ),
   recovered(
     "going-back-drops-leases",
     "going back gives away the lock of a running job",

@@ -517,6 +517,18 @@ describe("when a running cluster goes back", () => {
     expect(await isRenewed(rig, lease)).toBe(false);
   });
 
+  test("leases with large values go on only up to 32 MiB, and small locks always do", async () => {
+    const rig = await running(33);
+    const { client } = rig.replicas.get("a");
+    const [large, small] = [await grant(rig, 300), await grant(rig, 300)];
+    await goBack(rig, async () => {
+      for (let i = 0; i < 33; i++) await client.put(`large/${i}`, new Uint8Array(1 << 20), { lease: large });
+      await client.put("k/lock", "new", { lease: small });
+    });
+    expect([await keysOf(rig, "large/"), await textsOf(rig)]).toEqual([[], ["k/lock=new"]]);
+    expect([await isRenewed(rig, large), await isRenewed(rig, small)]).toEqual([false, true]);
+  });
+
   test("with authentication, it keeps the lease of a user that the earlier state lacks", async () => {
     const rig = await running(32);
     const { client } = rig.replicas.get("a");

@@ -577,6 +577,18 @@ describe("a target", () => {
   });
 });
 
+test("after a recovery of one sealed directory, the others join with a snapshot, as any release can", async () => {
+  const rig = await stopped(46, THREE);
+  await rig.world.settle(recoverDirectory(rig.world.host("a").boot(), {}));
+  rig.world.host("a").kill("process");
+  await rig.start(["a"]);
+  await rig.ready();
+  await rig.start(["b", "c"]);
+  await whole(rig, 10_000);
+  expect(await filesOf(rig, "b")).toContain("removed");
+  expect(await rig.get("b")).toBe("1");
+});
+
 describe("a stop of all replicas", () => {
   test.each(["is down", "is too slow", "fails after the seal"])("says so if the target %s", async (how) => {
     const rig = await started(50, THREE, withBackup({ intervalMs: 60_000 }));

@@ -2,12 +2,12 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { equalBytes } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { leaseId, memberId, term } from "../../../src/base/ids.ts";
+import { clusterId, leaseId, memberId, term } from "../../../src/base/ids.ts";
 import { Slab } from "../../../src/base/slab.ts";
 import { encodeRequest } from "../../../src/protocol/codec.ts";
 import { TXN_DEPTH_MAX } from "../../../src/protocol/msgpack.ts";
 import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
-import type { Command, Envelope } from "../../../src/state-machine/command.ts";
+import type { Command, Envelope, FoundRecovery } from "../../../src/state-machine/command.ts";
 import {
   canBatch,
   decodeEntry,
@@ -25,6 +25,14 @@ import { testSeed } from "../../support/seed.ts";
 import { bytes, envelopeOf } from "../../support/state.ts";
 
 const seed = testSeed();
+
+const found = (recovery: FoundRecovery): Command => ({
+  kind: "clusterFound",
+  id: clusterId(5n),
+  generation: 2,
+  member: { id: memberId(0xb2n), name: "n2", peerUrls: [], clientUrls: [], isLearner: false },
+  recovery,
+});
 
 const counter = fc.oneof(fc.nat(), fc.maxSafeNat());
 const member = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map(memberId);
@@ -216,6 +224,13 @@ test("golden bytes of the commands", () => {
     },
     memberPublish: { kind: "memberPublish", id: memberId(0xb2n), name: "n2", clientUrls: ["c"] },
     clusterRolledBack: { kind: "clusterRolledBack", revision: 6 },
+    "clusterFound, with a fixed lock delay": found({ revision: 7, lockDelay: 15 }),
+    "clusterFound, going back": found({
+      revision: 7,
+      lockDelay: 15,
+      delaysByTtl: true,
+      liveLeases: [{ id: leaseId(9n), ttl: 30, owner: 2, isRenewable: true }],
+    }),
   };
   const lines = Object.entries(commands).map(([name, one]) => [name, encodeEnvelope(envelopeOf(one, 7))]);
   const client = { clientId: 0x11, sequence: 0x12, lowestUnacknowledged: 0x13 };

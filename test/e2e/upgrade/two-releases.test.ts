@@ -1,0 +1,204 @@
+/**
+ * A rolling upgrade from the last release, with real processes, under load. In its middle, the cluster of both releases
+ * crashes, is recovered by each release, goes back, and stops. Its members must keep equal state hashes throughout.
+ *
+ * @module-tag nightly
+ */
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { type Client, connect, listBackups, withLock } from "../../../src/index.ts";
+import { MAIN, quorate, type Running, start } from "../../support/cli.ts";
+import { temporaryDir } from "../../support/directory.ts";
+import { freeBlock } from "../../support/ports.ts";
+import { lastRelease } from "./last-release.ts";
+
+const NAMES = ["a", "b", "c"];
+const POLL = { timeout: 120_000, interval: 200 };
+const MINUTES = 60_000;
+
+const releaseDir = temporaryDir(afterAll);
+let old: string;
+beforeAll(() => {
+  old = lastRelease(releaseDir);
+}, 10 * MINUTES);
+
+class Cluster {
+  readonly dir = temporaryDir();
+  readonly target = `file:${this.dir}/target`;
+  readonly #port: number;
+  readonly #running = new Map<string, Running>();
+  /** The keys of all acknowledged writes that no recovery may lose. */
+  readonly #acknowledged: string[] = [];
+  #writes = 0;
+
+  constructor(port: number) {
+    this.#port = port;
+  }
+
+  clientUrl = (name: string): string => `ws://127.0.0.1:${this.#port + NAMES.indexOf(name)}`;
+  peerUrl = (name: string): string => `ws://127.0.0.1:${this.#port + 3 + NAMES.indexOf(name)}`;
+
+  start(name: string, program: string): void {
+    const list = NAMES.map((each) => `${each}=${this.peerUrl(each)}`).join();
+    const own = ["--name", name, "--dir", join(this.dir, name), "--listen-client-urls", this.clientUrl(name)];
+    const shared = ["--initial-cluster", list, "--autopilot", "--backup-url", this.target, "--backup-interval", "1s"];
+    this.#running.set(name, start(["server", ...own, ...shared], { program: [program] }));
+  }
+
+  async stop(names: readonly string[], signal: "SIGTERM" | "SIGKILL"): Promise<void> {
+    const members = names.map((name) => this.#running.get(name)!);
+    for (const member of members) member.kill(signal);
+    for (const { code, stderr } of await Promise.all(members.map(({ ended }) => ended)))
+      expect(code, stderr).toBe(signal === "SIGTERM" ? 0 : null);
+  }
+
+  /** These replicas crash, and come back without their disks. */
+  async lose(names: readonly string[], program: string): Promise<void> {
+    await this.stop(names, "SIGKILL");
+    for (const name of names) {
+      rmSync(join(this.dir, name), { recursive: true });
+      this.start(name, program);
+    }
+  }
+
+  /** A new client, so that it belongs to the newest generation. */
+  async client(): Promise<Client> {
+    let client!: Client;
+    const open = async () => (client = await connect({ endpoints: NAMES.map(this.clientUrl), timeoutMs: MINUTES }));
+    await expect.poll(open, POLL).toBeDefined();
+    return client;
+  }
+
+  /** Runs `step` while a client writes plain keys and keys with a `ttl`, and then checks the cluster. */
+  async underLoad(step: () => Promise<void>): Promise<void> {
+    await using client = await this.client();
+    let isOver = false;
+    const write = async (): Promise<void> => {
+      while (!isOver) {
+        const key = `load/${++this.#writes}`;
+        await client.put(key, "", this.#writes % 2 === 0 ? { ttl: 3_600 } : {});
+        this.#acknowledged.push(key);
+        await new Promise((resolve) => setTimeout(resolve, 20));
+      }
+    };
+    await Promise.all([write(), step().finally(() => (isOver = true))]);
+    await this.check();
+  }
+
+  /** Waits until all three vote and have applied the same entry. */
+  async whole(): Promise<void> {
+    await using client = await this.client();
+    let hashes: string[] = [];
+    const isWhole = async (): Promise<boolean> => {
+      const all = await Promise.all(NAMES.map((name) => client.status(this.clientUrl(name), { timeoutMs: 5_000 })));
+      const { members } = await client.members.list();
+      hashes = all.map(({ stateHash }) => stateHash);
+      const agree = all.every((each) => !each.isLearner && each.raftAppliedIndex === all[0]!.raftAppliedIndex);
+      return (
+        agree && members.length === 3 && all.every(({ header }) => members.some(({ id }) => id === header.memberId))
+      );
+    };
+    await expect.poll(isWhole, POLL).toBe(true);
+    expect(new Set(hashes).size, hashes.join()).toBe(1);
+  }
+
+  /** Also waits until the backups have all writes. */
+  async check(): Promise<void> {
+    await this.whole();
+    await using client = await this.client();
+    const { kvs, header } = await client.get("load/", { prefix: true, keysOnly: true });
+    const found = new Set(kvs.map((kv) => kv.keyText()));
+    expect(this.#acknowledged.filter((key) => !found.has(key))).toEqual([]);
+    const newest = async () => Math.max(...(await listBackups(this.target)).map(({ revision }) => revision));
+    await expect.poll(newest, POLL).toBeGreaterThanOrEqual(header.revision);
+  }
+
+  async lead(name: string): Promise<void> {
+    await using client = await this.client();
+    const { header, leader } = await client.status(this.clientUrl(name));
+    if (leader !== header.memberId) await client.moveLeader(header.memberId);
+  }
+
+  /** Runs `recover` of this program, on that replica. It refuses until the replicas have found each other. */
+  async recover(program: string, name: string, ...flags: string[]): Promise<void> {
+    const run = () => quorate(["recover", this.peerUrl(name), ...flags], { program: [program] });
+    await expect.poll(run, { ...POLL, timeout: 3 * MINUTES }).toMatchObject({ code: 0 });
+  }
+
+  get logs(): string {
+    return [...this.#running].map(([name, { stderr }]) => `${name}:\n${stderr.slice(-4_000)}`).join("\n");
+  }
+}
+
+test("a cluster of both releases survives crashes and recoveries, and then completes its upgrade", {
+  timeout: 20 * MINUTES,
+}, async () => {
+  const cluster = new Cluster(await freeBlock(6));
+  onTestFinished(({ task }) => void (task.result?.state === "fail" && console.error(cluster.logs)));
+  const restart = (name: string, program: string, signal: "SIGTERM" | "SIGKILL") =>
+    cluster.underLoad(async () => {
+      await cluster.stop([name], signal);
+      cluster.start(name, program);
+      await using client = await cluster.client();
+      await expect.poll(() => client.status(cluster.clientUrl(name)), POLL).toHaveProperty("leader");
+    });
+  const tokens: number[] = [];
+  const takeLock = async (): Promise<void> => {
+    await using client = await cluster.client();
+    tokens.push(await withLock(client, "lock", ({ fencingToken }) => fencingToken));
+  };
+  for (const name of NAMES) cluster.start(name, old);
+  await cluster.underLoad(takeLock);
+  const file = join(cluster.dir, "old.snap");
+  const saving = ["snapshot", "save", file, "--endpoints", cluster.clientUrl("a")];
+  expect(await quorate(saving, { program: [old] })).toMatchObject({ code: 0 });
+
+  // Each release leads the other, and crashes as the leader.
+  await restart("a", MAIN, "SIGTERM");
+  for (const [name, program] of [
+    ["b", old],
+    ["a", MAIN],
+  ] as const) {
+    await cluster.underLoad(() => cluster.lead(name));
+    await restart(name, program, "SIGKILL");
+  }
+
+  // This release recovers, and the last one joins.
+  await cluster.lose(["b", "c"], old);
+  await cluster.recover(MAIN, "a");
+  await cluster.underLoad(takeLock);
+
+  // This release goes back, and keeps a lock that is one key.
+  await cluster.lead("a");
+  {
+    await using client = await cluster.client();
+    const { revision } = (await client.put("flag", "good")).header;
+    await client.put("flag", "mistake");
+    const { id } = await client.lease.grant(300);
+    await client.put("job", "running", { lease: id });
+    await cluster.recover(MAIN, "a", "--to", `${revision}`, "--yes");
+    await cluster.check();
+    await cluster.lead("b");
+    expect([await client.getText("flag"), await client.getText("job")]).toEqual(["good", "running"]);
+    expect(await client.lease.keepAliveOnce(id)).toMatchObject({ ttl: 300 });
+  }
+
+  // All stop cleanly, and go on from the seal.
+  await cluster.stop(NAMES, "SIGTERM");
+  for (const name of NAMES) cluster.start(name, name === "a" ? MAIN : old);
+  await cluster.underLoad(takeLock);
+
+  // The last release recovers a state that this one has written.
+  await cluster.lose(["a", "c"], MAIN);
+  await cluster.recover(old, "b");
+  await cluster.underLoad(takeLock);
+
+  await restart("b", MAIN, "SIGTERM");
+  await takeLock();
+  expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
+  for (const [i, source] of [file, cluster.target].entries()) {
+    const restored = await quorate(["snapshot", "restore", source, "--data-dir", join(cluster.dir, `restored-${i}`)]);
+    expect(restored).toMatchObject({ code: 0 });
+  }
+});
