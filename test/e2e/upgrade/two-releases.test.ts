@@ -189,6 +189,14 @@ test("a cluster of both releases survives crashes and recoveries, and then compl
   for (const name of NAMES) cluster.start(name, name === "a" ? MAIN : old);
   await cluster.underLoad(takeLock);
 
+  // This release recovers one sealed directory. The others have the same state, but cannot read that recovery.
+  await cluster.stop(NAMES, "SIGTERM");
+  expect(await quorate(["recover", "--data-dir", join(cluster.dir, "a")])).toMatchObject({ code: 0 });
+  cluster.start("a", MAIN);
+  await takeLock();
+  for (const name of ["b", "c"]) cluster.start(name, old);
+  await cluster.underLoad(takeLock);
+
   // The last release recovers a state that this one has written.
   await cluster.lose(["a", "c"], MAIN);
   await cluster.recover(old, "b");

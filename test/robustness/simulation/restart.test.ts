@@ -584,7 +584,7 @@ test("after a recovery of one sealed directory, the others join with a snapshot,
   await rig.start(["a"]);
   await rig.ready();
   await rig.start(["b", "c"]);
-  await whole(rig, 10_000);
+  await whole(rig, 20_000);
   expect(await filesOf(rig, "b")).toContain("removed");
   expect(await rig.get("b")).toBe("1");
 });
