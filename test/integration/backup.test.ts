@@ -214,8 +214,11 @@ test("a restore does not make a lease from before a recovery renewable again", a
   const [file, dir] = [join(root, "backup.snap"), join(root, "restored")];
   await using node = await Node.open({ backup: { url: `file:${root}/target`, intervalMs: 50 } });
   const lost = await node.client().lease.grant(600);
+  // A restore keeps only leases with one plain key renewable.
+  await node.client().put("lost", "", { lease: lost.id });
   await node.recover({ to: await backedUp(node, `file:${root}/target`, "1"), lockDelayMs: 0 });
   const live = await node.client().lease.grant(600);
+  await node.client().put("live", "", { lease: live.id });
   await saveSnapshot(node.client(), file);
   await restoreSnapshot({ file, dir });
   await using restored = await Node.open({ dir });
