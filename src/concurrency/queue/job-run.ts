@@ -22,6 +22,8 @@ export interface Handler<T> {
   readonly read: (data: StoredKeyValue) => Validated<T> | Promise<Validated<T>>;
   readonly attempts: number;
   readonly backoffMs: number;
+  /** Stops the worker. */
+  readonly signal: AbortSignal | undefined;
 }
 
 /** "no space": the store has rejected the job's `commit`, because it is full. */
@@ -148,7 +150,7 @@ export class JobRun<T> {
     this.#warn(`has failed in attempt ${job.attempts + 1} of ${attemptsMax}`, failure);
     host.metrics.attemptsFailed += 1;
     if (this.#claimant === undefined) return;
-    const isFree = errorChainOf(failure.error).some((error) => this.#showsOutage(error));
+    const isFree = errorChainOf(failure.error).some((error) => this.#showsStop(error) || this.#showsOutage(error));
     const next = isFree ? job : { ...job, attempts: job.attempts + 1, losses: 0 };
     if (!isFree && next.attempts >= attemptsMax) return await fail(host, next, String(messageOf(failure.error)));
     // Without the bound, 0 ms would become NaN.
@@ -156,13 +158,19 @@ export class JobRun<T> {
     await requeue(host, next, Math.max(1, withJitter(doubledMs, host.client.host.random.next())));
   }
 
-  /** The function's own calls time out in an outage before the session ends. That must use up no attempt. */
+  /** A closing client rejects the function's own locks. And the function may use the signal that stops its worker. */
+  #showsStop(error: unknown): boolean {
+    const { signal } = this.#handler;
+    return this.#host.client.host.sessions.isClosing || (signal?.aborted === true && error === signal.reason);
+  }
+
+  /** In an outage, the function's own calls and locks can fail before the worker's session ends. */
   #showsOutage(error: unknown): boolean {
     const [{ client }, { session }] = [this.#host, this.#claimant!];
-    if (!isRetryable(error, client) || StoreError.is(error, "TOO_MANY_REQUESTS")) return false;
-    // A wait for a busy lock times out in a healthy cluster too.
-    if (!StoreError.is(error, "DEADLINE_EXCEEDED")) return true;
-    return session.expiresAt - client.host.clock.now() < OVERDUE_TTL_SHARE * session.ttl * 1_000;
+    // A lock can time out, or be lost, in a healthy cluster too.
+    if (StoreError.is(error, "DEADLINE_EXCEEDED") || StoreError.is(error, "SESSION_LOST"))
+      return session.expiresAt - client.host.clock.now() < OVERDUE_TTL_SHARE * session.ttl * 1_000;
+    return isRetryable(error, client) && !StoreError.is(error, "TOO_MANY_REQUESTS");
   }
 
   #warn(what: string, { error }: Thrown): void {

@@ -22,7 +22,6 @@ const STOP_GRACE_MS = 5_000;
 export interface WorkerOptions<T> extends Handler<T> {
   readonly concurrency: number;
   readonly ttl: number;
-  readonly signal: AbortSignal | undefined;
 }
 
 interface Run {

@@ -4,7 +4,7 @@ import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { WaitingJob } from "../../../src/concurrency/queue/backlog.ts";
 import { waitingValue } from "../../../src/concurrency/queue/format.ts";
 import { choose } from "../../../src/concurrency/queue/ranks.ts";
-import { type Job, op, StoreError } from "../../../src/index.ts";
+import { type Job, op, StoreError, withLock } from "../../../src/index.ts";
 import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../../src/protocol/requests.ts";
 import { lostResponse, openQueues, untilAborted, writes } from "../../support/queues.ts";
@@ -30,7 +30,7 @@ describe("finding jobs", () => {
     await add("a");
     const addedAt = stage.now;
     await runFor(1_000);
-    expect(runs[0]!.at - addedAt).toBeLessThan(100);
+    expect(runs.map(({ at }) => at - addedAt < 100)).toEqual([true]);
   });
 
   test("a worker finds a job although its watches have stalled", async () => {
@@ -121,10 +121,11 @@ describe("sharing jobs", () => {
 
   test("a claim whose response is lost is found again", async () => {
     const { add, start, runFor, runs } = await openQueues();
-    await add("a");
     const web = await start();
     web.loseResponse(isClaim);
     web.work();
+    await runFor(1_000);
+    await add("a");
     await runFor(1_000);
     expect(runs).toMatchObject([{ id: "a", attempt: 1 }]);
   });
@@ -294,6 +295,23 @@ describe("a stop", () => {
       ["b returns", "c throws", "e waits"].map((id) => [id, waitingValue({ attempts: 0, losses: 0 })]),
     );
     expect([await keys("receipt"), await keys("q/workers/")]).toEqual([["receipt"], []]);
+  });
+
+  test.each(["signal", "close"])("by %s uses up no attempt with an error that it causes", async (how) => {
+    const { add, start, runFor, get } = await openQueues();
+    await add("a");
+    const web = await start();
+    const stop = new AbortController();
+    const fn = async (): Promise<void> => {
+      await web.sleep(1_000);
+      await withLock(web.client, "lock", () => {}, { signal: stop.signal });
+    };
+    web.queue.work(fn, { attempts: 1, signal: stop.signal }).catch(() => {});
+    await runFor(500);
+    if (how === "signal") stop.abort();
+    else void web.client.close();
+    await runFor(2_000);
+    expect((await get("q/delayed/")).map((kv) => kv.json())).toMatchObject([{ attempts: 0 }]);
   });
 
   test("gives back a job whose claim was in flight", async () => {
