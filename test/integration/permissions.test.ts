@@ -10,7 +10,7 @@ import { Etcd3 } from "etcd3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../src/base/bytes.ts";
 import { leaseId } from "../../src/base/ids.ts";
-import { acquireLock, type Node, op, withShards } from "../../src/index.ts";
+import { acquireLock, type Node, op, Queue, withShards } from "../../src/index.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
 import { GrpcClient } from "../support/grpc-client.ts";
 import { jwtKeyFile, signed } from "../support/jwt.ts";
@@ -211,4 +211,14 @@ describe("etcd clients after their token has expired", () => {
     const { error } = JSON.parse((await responses.next()).value as string) as { readonly error: object };
     expect(error).toMatchObject({ grpc_code: 3, http_code: 400, message: "etcdserver: user name is empty" });
   });
+});
+
+test("a queue needs only the keys below its name, and a worker throws without them", async () => {
+  const { root, ann } = await memberWithAnn();
+  await expect(new Queue(ann, "q").work(() => {})).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
+  await grant(root, "ann", "q/");
+  const [queue, stop] = [new Queue(ann, "q"), new AbortController()];
+  await queue.add(0);
+  await queue.work(() => stop.abort(), { signal: stop.signal });
+  expect(await queue.counts()).toEqual({ ready: 0, delayed: 0, running: 0, failed: 0 });
 });

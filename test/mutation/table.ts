@@ -11,6 +11,7 @@ import { CLIENT_MUTANTS } from "./mutants/client.ts";
 import { CONCURRENCY_MUTANTS } from "./mutants/concurrency.ts";
 import { ELECTION_MUTANTS } from "./mutants/election.ts";
 import { EMBED_MUTANTS } from "./mutants/embed.ts";
+import { JOBS_MUTANTS } from "./mutants/jobs.ts";
 import { KV_MUTANTS } from "./mutants/kv.ts";
 import { LEASE_MUTANTS } from "./mutants/lease.ts";
 import { LOCK_QUEUE_MUTANTS } from "./mutants/lock-queue.ts";
@@ -34,6 +35,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...CONCURRENCY_MUTANTS,
   ...ELECTION_MUTANTS,
   ...EMBED_MUTANTS,
+  ...JOBS_MUTANTS,
   ...KV_MUTANTS,
   ...LEASE_MUTANTS,
   ...LOCK_QUEUE_MUTANTS,

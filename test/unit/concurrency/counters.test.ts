@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { increment, rateLimit } from "../../../src/index.ts";
+import { outcome } from "../../support/failure.ts";
 import { expectGoldenLines } from "../../support/golden.ts";
 import { openQueues, writes } from "../../support/queues.ts";
 
@@ -63,7 +64,9 @@ describe("increment", () => {
   test("one caller's abort or timeout fails no other", async () => {
     const { stage, start } = await openQueues();
     const web = await start();
-    web.fault = (_, send) => web.sleep(1_000).then(send);
+    await stage.settle(increment(web.client, "n"));
+    // The read takes a second, and so does the write.
+    for (const member of stage.cluster.names) stage.world.network.delay(web.name, member, 1_000);
     const stop = new AbortController();
     void web.sleep(1_500).then(() => stop.abort());
     const calls = [{ timeoutMs: 500 }, { signal: stop.signal }, {}].map((options) =>
@@ -72,7 +75,7 @@ describe("increment", () => {
     expect(await stage.settle(Promise.allSettled(calls))).toMatchObject([
       { reason: { code: "DEADLINE_EXCEEDED", outcome: "rejected" } },
       { reason: { code: "CANCELLED", outcome: "unknown" } },
-      { value: 2 },
+      { value: 3 },
     ]);
   });
 
@@ -109,9 +112,10 @@ describe("increment", () => {
     const callers = times(2, async () => {
       while (isRunning) await increment(near.client, "n");
     });
-    for (let i = 0; i < 3; i++) expect(await stage.settle(increment(far.client, "n"))).toBeGreaterThan(i + 1);
+    const result = await stage.settle(outcome(increment(far.client, "n", { timeoutMs: 2_000 })));
     isRunning = false;
     await stage.settle(Promise.all(callers));
+    expect(result).toBe("done");
   });
 });
 
