@@ -27,6 +27,7 @@ import { failOver } from "./fail-over.ts";
 import { follower } from "./follower.ts";
 import { growth } from "./growth.ts";
 import { idle } from "./idle.ts";
+import { jobBenchmarks } from "./jobs.ts";
 import { kubernetes } from "./kubernetes.ts";
 import { largeRange } from "./large-range.ts";
 import { largeStore } from "./large-store.ts";
@@ -40,6 +41,7 @@ import { start } from "./start.ts";
 const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
   ...lockBenchmarks,
+  ...jobBenchmarks,
   follower,
   kubernetes,
   coldStart,

@@ -3,10 +3,11 @@ import Table from "cli-table3";
 import { formatNumber, medianInterval } from "../support/statistics.ts";
 import type { Verdict } from "./budgets.ts";
 import { type Benchmark, type Comparison, ratios, summary } from "./comparison.ts";
+import { BULLMQ, STM } from "./jobs.ts";
 import { PLAIN_PUTS } from "./locks.ts";
 
 /** The contenders that quorate is compared with, if they take part. */
-const BASES = ["etcd", "baseline", PLAIN_PUTS];
+const BASES = ["etcd", "baseline", PLAIN_PUTS, BULLMQ, STM];
 /** Above this spread, the medians of so few rounds are unreliable. */
 const SPREAD_SHOWN = 0.1;
 
