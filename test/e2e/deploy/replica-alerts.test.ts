@@ -112,6 +112,8 @@ test.skipIf(!hasPromtool).for(Object.entries(OUTAGES))(
   async ([, victimsOf]) => {
     const rig = await started(1, THREE, listed(THREE));
     await rig.world.runFor(15_000);
+    const memberOf = (host: string) => rig.replicas.get(host).autopilot.member!;
+    const first = rig.replicas.leader!;
     // Too short for the alerts on a missing leader or member.
     const outage = async (minute: number): Promise<void> => {
       if (minute !== 1) return;
@@ -120,6 +122,10 @@ test.skipIf(!hasPromtool).for(Object.entries(OUTAGES))(
       await rig.world.runFor(5_000);
       await rig.start(victims);
       await rig.ready(15_000);
+      // A restart resets the counter. So the same members must crash again, whichever has won the election.
+      if (rig.replicas.leader === first) return;
+      const move = { kind: "moveLeader", target: memberOf(first).id } as const;
+      await rig.world.settle(memberOf(rig.replicas.leader!).handle(move, { timeoutMs: 5_000 }));
     };
     const scrapes = await scrape(rig, 3, outage);
     scrapes.check([], "");
