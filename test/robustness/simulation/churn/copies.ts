@@ -13,7 +13,7 @@ export async function startCopies(fleet: Fleet): Promise<string[]> {
     autopilot: { ...platform, voters: options.voters },
     backup: {},
   }));
-  const pods = fleet.running.map(({ host, name }) => ({ name, host: `copy-of-${host}`, original: host }));
+  const pods = fleet.running.map(({ host, name }, i) => ({ name, host: `copy${i}`, original: host }));
   for (const { host, original } of pods) {
     world.host(original).disk.checkpoint()(world.host(host).disk);
     for (const other of fleet.names) {
