@@ -207,18 +207,6 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       over.abort();
     });
 
-    test("shows the weights of a semaphore, and who has to wait for them", async () => {
-      const over = new AbortController();
-      onTestFinished(() => over.abort());
-      await using _heavy = await acquireSemaphore(client, "api", 10, { weight: 8 });
-      acquireSemaphore(client, "api", 10, { weight: 3, signal: over.signal }).catch(() => {});
-      const page = await open(cluster.members[0]!, "locks");
-      const queue = page.locator(".queue", { hasText: "semaphore, 10 permits" });
-      await queue.locator("li.holder", { hasText: "weight 8" }).waitFor();
-      await queue.locator("li", { hasText: "weight 3" }).getByRole("img", { name: "waiter 1" }).waitFor();
-      over.abort();
-    });
-
     test("searches keys by substring, with small responses", async () => {
       const page = await browser.page();
       const sizes: number[] = [];
@@ -637,6 +625,19 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       await client.put(key, "", { lease: (await client.lease.grant(600, { id: leaseId(id) })).id });
     const page = await open(node, "locks");
     for (const name of [/^decimal/, /^signed/, /^unsigned/]) await page.getByRole("heading", { name }).waitFor();
+  });
+
+  test("shows the weights of a semaphore, and who has to wait for them", async () => {
+    const { node, client } = await member();
+    const over = new AbortController();
+    onTestFinished(() => over.abort());
+    await using _heavy = await acquireSemaphore(client, "api", 10, { weight: 8 });
+    acquireSemaphore(client, "api", 10, { weight: 3, signal: over.signal }).catch(() => {});
+    const page = await open(node, "locks");
+    const queue = page.locator(".queue", { hasText: "semaphore, 10 permits" });
+    await queue.locator("li.holder", { hasText: "weight 8" }).waitFor();
+    await queue.locator("li", { hasText: "weight 3" }).getByRole("img", { name: "waiter 1" }).waitFor();
+    over.abort();
   });
 
   test("a filter by prefix finds the locks that do not fit on the page", async () => {
