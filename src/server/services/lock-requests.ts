@@ -3,7 +3,7 @@ import { equalBytes } from "../../base/bytes.ts";
 import { NO_LEASE } from "../../base/ids.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
 import type { Compare, PutRequest, Request, RequestOp } from "../../protocol/requests.ts";
-import { dedicatedPrefix, isDedicated } from "../../protocol/ttl-puts.ts";
+import { dedicatedPrefix, isDedicated, RECORD_PREFIX } from "../../protocol/ttl-puts.ts";
 
 /** With a `ttl`, the request grants the lease. Without a lease, the member grants one. */
 export type LockLease = Pick<PutRequest, "lease" | "ttl">;
@@ -35,8 +35,9 @@ function isLockPut({ key, lease = NO_LEASE, ttl }: PutRequest, known: readonly K
   const existence = known.map((each) => existenceOf(key, each));
   // A former leader that proclaims a value must learn at once that its key is gone.
   if (endsWithLease({ key, lease })) return !existence.includes(true);
-  // A put with a `ttl` is data. On etcd's API, our client sends it with a dedicated lease instead.
-  return existence.includes(false) && ttl === undefined && !isDedicated(lease, dedicatedPrefix(key));
+  // A put with a `ttl` is data. On etcd's API, our client names a lease of its own making instead.
+  if (ttl !== undefined || isDedicated(lease, RECORD_PREFIX)) return false;
+  return existence.includes(false) && !isDedicated(lease, dedicatedPrefix(key));
 }
 
 /** Whether the key exists. Undefined if the condition does not say so by the create revision. */

@@ -5,6 +5,7 @@ import { type LeaseId, leaseId, revision } from "../../../src/base/ids.ts";
 import { compare, op } from "../../../src/client/txn.ts";
 import { Election } from "../../../src/concurrency/election.ts";
 import { type EphemeralKey, putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
+import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
 import { acquireLock, tryAcquireLock, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
 import { Mutex } from "../../../src/concurrency/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
@@ -366,6 +367,11 @@ describe("by default", () => {
       "several names": [35, () => withLock(client, ["g", "h"], () => {}, { ttl: 30 })],
       "a put with a ttl": [0, () => onlyTtl("l")],
       "the same on etcd's API": [0, () => onlyTtl("m", overEtcd)],
+      "initializeOnce, whose record is no lock": [
+        15,
+        () => initializeOnce(client, "p", () => {}, { expireAfter: 600 }),
+      ],
+      "its record on etcd's API": [15, () => initializeOnce(overEtcd, "q", () => {}, { expireAfter: 600 })],
       "an event of Kubernetes": [
         0,
         () => txn({ compare: [{ key: btoa("n"), target: "MOD" }], success: [put("n", of70)] }),
