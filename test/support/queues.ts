@@ -12,7 +12,7 @@ import { SimulatedCluster, simulatedClient } from "../../src/testing/cluster.ts"
 import { Stage } from "./lock-member.ts";
 
 /** Stands between a client and the network. It may delay an attempt, or lose its response. */
-export type Fault = (request: Request, send: () => Promise<Response>) => Promise<Response> | undefined;
+type Fault = (request: Request, send: () => Promise<Response>) => Promise<Response> | undefined;
 
 export const lostResponse = (): StoreError => new StoreError("CONNECTION_LOST", { outcome: "unknown" });
 export const untilAborted = ({ signal }: Job): Promise<void> => new Promise((resolve) => onceAborted(signal, resolve));

@@ -8,6 +8,11 @@ import type { WaitingJob } from "./backlog.ts";
 const RANK_MS = 25;
 /** A job that was claimable for this long goes first. Otherwise the jobs of a busy worker would starve. */
 const OVERDUE_MS = 1_000;
+/**
+ * In a long backlog, all jobs are overdue, and all workers would keep choosing the same ones. So after a collision, a worker
+ * goes by rank alone for this long.
+ */
+const COLLISION_MS = 1_000;
 /** Rank 0 may claim from a read of this age. Other ranks need a new read, because rank 0 has probably claimed the job. */
 const PAGE_AGE_MS = 250;
 /** A job with this many losses may be one that kills its process. */
@@ -27,6 +32,8 @@ export interface Situation {
   readonly wallNow: number;
   /** The age of the page in milliseconds, or "new" right after its read. */
   readonly pageAge: number | "new";
+  /** When another worker last got a job that this one had chosen. */
+  readonly collidedAt: number;
   readonly rankOf: (job: WaitingJob) => number;
   /** If set, it orders the claimable jobs. */
   readonly random?: Random | undefined;
@@ -49,6 +56,7 @@ export function choose(page: Iterable<WaitingJob>, situation: Situation): Choice
   const { now, wallNow, pageAge, random, running, count } = situation;
   let hasSuspect = false;
   for (const run of running.values()) hasSuspect ||= run.isSuspect;
+  const overdueMs = now - situation.collidedAt < COLLISION_MS ? Infinity : OVERDUE_MS;
   let waitMs = Infinity;
   const claimable: { readonly job: WaitingJob; readonly priority: number }[] = [];
   for (const job of page) {
@@ -60,7 +68,7 @@ export function choose(page: Iterable<WaitingJob>, situation: Situation): Choice
     waitMs = Math.min(waitMs, claimableInMs);
     const isPageUsable = pageAge === "new" || (rank === 0 && pageAge < PAGE_AGE_MS);
     if (claimableInMs > 0 || !isPageUsable) continue;
-    claimable.push({ job, priority: random?.next() ?? (-claimableInMs >= OVERDUE_MS ? -1 : rank) });
+    claimable.push({ job, priority: random?.next() ?? (-claimableInMs >= overdueMs ? -1 : rank) });
   }
   claimable.sort((a, b) => a.priority - b.priority || a.job.time - b.job.time);
   const chosen = new Map<string, WaitingJob>();

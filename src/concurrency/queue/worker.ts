@@ -48,6 +48,7 @@ export class QueueWorker<T> {
   /** True from a `NO_SPACE` until the next rescan. */
   #isFull = false;
   #rescanAt = -Infinity;
+  #collidedAt = -Infinity;
   #woken = new Cancellation();
   #hasRun = false;
 
@@ -170,8 +171,10 @@ export class QueueWorker<T> {
     this.#context.throwIfEnded();
     backlog.remove(jobs);
     const taken = await (this.#isFull ? this.#runUnclaimed(jobs) : this.#claimAndRun(jobs));
+    if (taken === jobs.length) return 0;
     // Other workers are ahead of this page.
-    if (taken < jobs.length) backlog.invalidate();
+    backlog.invalidate();
+    this.#collidedAt = this.#host.client.host.clock.now();
     return 0;
   }
 
@@ -183,6 +186,7 @@ export class QueueWorker<T> {
       now: clock.now(),
       wallNow: clock.wallNow(),
       pageAge,
+      collidedAt: this.#collidedAt,
       rankOf: (job) => (count === 0 ? 0 : rankOf(job, index, count)),
       // Without registered workers there are no ranks. Random jobs make it unlikely that two workers run the same one.
       random: count === 0 ? random : undefined,

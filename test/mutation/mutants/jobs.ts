@@ -199,8 +199,14 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "overdue-last",
     "an overdue job does not go first",
-    { in: "choose", find: "-claimableInMs >= OVERDUE_MS", replace: "false" },
+    { in: "choose", find: "-claimableInMs >= overdueMs", replace: "false" },
     "prefers overdue",
+  ),
+  worker(
+    "collisions",
+    "workers that have collided choose the same overdue jobs again",
+    { in: "choose", find: "now - situation.collidedAt < COLLISION_MS", replace: "false" },
+    "same overdue jobs",
   ),
   worker(
     "old-page",

@@ -104,8 +104,23 @@ describe("sharing jobs", () => {
     };
     const page = [job("overdue", 3, 1_075), job("second", 1, 500), job("early", 2, 49), job("first", 0, 0)];
     const situation = { now: 0, wallNow: 0, rankOf: ({ hash }: WaitingJob) => hash, running: new Map(), count: 9 };
-    const chosen = (pageAge: number | "new") => choose(page, { ...situation, pageAge }).jobs.map(({ id }) => id);
+    const chosen = (pageAge: number | "new") =>
+      choose(page, { ...situation, pageAge, collidedAt: -1_000 }).jobs.map(({ id }) => id);
     expect([chosen("new"), chosen(249), chosen(250)]).toEqual([["overdue", "first", "second"], ["first"], []]);
+  });
+
+  test("workers do not keep choosing the same overdue jobs", async () => {
+    const { stage, add, start, runFor, runs } = await openQueues();
+    await add(...named(200));
+    const webs = await Promise.all(named(6).map(() => start({ preferLeader: true })));
+    for (const web of webs) {
+      for (const member of stage.cluster.names) stage.world.network.delay(web.name, member, 30);
+      // During its first job, all others become overdue.
+      web.work(() => runs.length <= webs.length && web.sleep(1_500));
+    }
+    await runFor(3_500);
+    const claims = webs.flatMap(({ requests }) => requests.filter(isClaim));
+    expect(runs.length / claims.length).toBeGreaterThan(0.75);
   });
 
   test("two workers that claim a job at once do not both get it", async () => {
