@@ -37,6 +37,8 @@ const times = <T>(count: number, make: () => T): T[] => Array.from({ length: cou
 let done = 0;
 
 async function measure(): Promise<{ readonly opsPerSecond: number }> {
+  // The warm-up begins when the clients have connected.
+  while (done === 0) await sleep(10);
   await sleep(Number(values.warmup) * 1_000);
   const [before, startedAt] = [done, performance.now()];
   await sleep(seconds * 1_000);
