@@ -9,7 +9,9 @@ import type { Router } from "../client/router.ts";
 import {
   BACKUP_FAILED,
   GOING_BACK,
+  LOST_WRITES,
   type Logger,
+  MAY_HAVE_LOST_WRITES,
   NO_ZONE_TOLERANCE,
   NOT_READY,
   QUOTA_EXCEEDED,
@@ -78,6 +80,8 @@ function warningsOnly(name: string): Logger {
     },
     error(fields, message) {
       if (message === SECOND_CLUSTER) process.emitWarning(`quorate: ${message}`, { code: "CLUSTER_MISMATCH" });
+      if (message === LOST_WRITES || message === MAY_HAVE_LOST_WRITES)
+        process.emitWarning(`quorate: ${message}: ${JSON.stringify(fields)}`);
       if (message !== "the member is stopping" || !("code" in fields && "error" in fields)) return;
       const reason = bareMessageOf(fields.error);
       process.emitWarning(`quorate: the member ${name} is stopping: ${reason}`, { code: String(fields.code) });

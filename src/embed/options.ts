@@ -93,7 +93,7 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
   readonly thread?: boolean | undefined;
   /**
    * The member's logger. Default: nothing is logged, except for process warnings: while `Node.open` waits for peers,
-   * if one zone keeps a quorum of the voters,
+   * if one zone keeps a quorum of the voters, if a recovery lacks writes,
    * if a backup fails, if a quota is near or exceeded, and if the member stops with a fatal error.
    */
   readonly log?: Logger | undefined;

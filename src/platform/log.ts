@@ -19,5 +19,7 @@ export const QUOTA_NEAR = "the store is near its quota, at which writes will be 
 export const QUOTA_EXCEEDED = "quota exceeded: writes are rejected";
 export const NO_ZONE_TOLERANCE = "for five minutes, the loss of one zone would have stopped the cluster";
 export const GOING_BACK = "the cluster goes back in time";
+export const LOST_WRITES = "the recovery lacks writes of the old cluster";
+export const MAY_HAVE_LOST_WRITES = "the recovery may lack writes that only this data directory has";
 export const SECOND_CLUSTER =
   "found a second cluster: stop one of them (docs/operations/troubleshooting.md#split-brain)";

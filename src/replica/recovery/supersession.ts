@@ -9,6 +9,7 @@ import { SUPERSEDED } from "../../backup/names.ts";
 import { lostName } from "../../base/backup-names.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { BackupTarget } from "../../platform/backup-target.ts";
+import { LOST_WRITES, MAY_HAVE_LOST_WRITES } from "../../platform/log.ts";
 import type { World } from "../../platform/world.ts";
 import type { OpenedMember } from "../../raft-host/data-dir/open.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
@@ -24,9 +25,6 @@ const WAIT_MS = 10_000;
 const UPLOAD_WAIT_MS = 60_000;
 /** How long the other members leave the upload to the first one. */
 const TAKEOVER_MS = 20_000;
-export const LOST_WRITES = "the recovery lacks writes of the old cluster";
-export const MAY_HAVE_LOST_WRITES =
-  "the recovery may lack writes that this data directory has, and they are not in lost/";
 
 export interface SupersessionOptions extends Pick<World, "clock" | "random" | "checksum" | "log"> {
   readonly target: BackupTarget | undefined;
@@ -64,7 +62,7 @@ export class Supersession {
     const isDue = isUnsaved && now >= this.#saveAt && (!isChanging || now >= this.#startedAt + WAIT_MS / 2);
     if (isDue) this.#saving ??= this.#trySaving(facts);
     const isFailing = this.#failure !== undefined;
-    if (next.kind === "stopping" && (now >= exit!.deadline || isFailing)) return false;
+    if (exit?.kind === "close" && (now >= exit.deadline || isFailing)) return false;
     if (!["retiring", "claiming", "stopping"].includes(next.kind) || !(isChanging || isUnsaved)) return false;
     const isUploading = isUnsaved && this.#lackingSince !== undefined && !isFailing;
     return now < (this.#heldSince ??= now) + (isUploading ? UPLOAD_WAIT_MS : WAIT_MS);

@@ -13,6 +13,7 @@ import { MAIN, quorate, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { processWarnings } from "../../support/warnings.ts";
 
 test("refuses with a quorum, shows its plan, and recovers from the survivor through an empty replica", async () => {
   const [root, port] = [temporaryDir(), await freeBlock(3)];
@@ -80,8 +81,8 @@ test("goes back through the target of a process without a port, only with --yes,
 test("an old directory that returns saves its last write, and `snapshot restore` reads that", async () => {
   const root = temporaryDir();
   const url = `file:${root}/target`;
-  const open = (dir: string) =>
-    openNode({ dir: join(root, dir), backup: { url, intervalMs: 3_600_000 }, autopilot: { closeTimeoutMs: 0 } });
+  const options = { backup: { url, intervalMs: 3_600_000 }, autopilot: { closeTimeoutMs: 0 } };
+  const open = (dir: string) => openNode({ ...options, dir: join(root, dir) });
   const old = await open("old");
   await expect.poll(() => listBackups(url), { timeout: 60_000 }).not.toEqual([]);
   const { revision } = (await old.client().put("key", "lost")).header;
@@ -90,9 +91,10 @@ test("an old directory that returns saves its last write, and `snapshot restore`
   const later = (await listBackups(url)).filter((backup) => backup.revision === revision);
   for (const backup of later) rmSync(backup.url.slice("file:".length));
   await (await open("new")).recover();
-  await open("old");
+  const warnings = processWarnings();
+  await openNode({ ...options, dir: join(root, "old"), log: undefined });
   const name = `lost/g1-r${revision}.snap`;
-  await expect.poll(() => existsSync(join(root, "target", name)), { timeout: 60_000 }).toBe(true);
+  await expect.poll(() => warnings.join(), { timeout: 60_000 }).toContain(name);
   const dir = join(root, "lost-keys");
   expect(await quorate(["snapshot", "restore", `${url}/${name}`, "--data-dir", dir])).toMatchObject({ code: 0 });
   expect(await (await openNode({ dir })).client().getText("key")).toBe("lost");

@@ -120,4 +120,11 @@ export const REPLICA_RECOVERY_MUTANTS: readonly Mutant[] = [
     "delay no replica.*down",
     "lost-writes",
   ),
+  pilot(
+    "stop-waits-for-lost",
+    "an upload to lost/ delays a stop beyond its timeout",
+    { in: "Supersession.update", find: "now >= exit.deadline", replace: "false" },
+    "only for a limited time",
+    "lost-writes",
+  ),
 ];

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { MARKERS } from "../../../src/backup/names.ts";
 import { LOST } from "../../../src/base/backup-names.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
-import { LOST_WRITES, MAY_HAVE_LOST_WRITES } from "../../../src/replica/recovery/supersession.ts";
+import { LOST_WRITES, MAY_HAVE_LOST_WRITES, SECOND_CLUSTER } from "../../../src/platform/log.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { FOUR, followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";
@@ -40,7 +40,7 @@ function expectSaved(rig: Rig & { readonly name: string }): void {
   expect(lostOf(rig)).toEqual([rig.name]);
   expect(Buffer.concat(rig.world.backupTarget.objects.get(rig.name)!).includes(VALUE)).toBe(true);
   expect(linesOf(rig, LOST_WRITES)).toEqual([expect.stringContaining(rig.name)]);
-  expect(rig.replicas.failures).toEqual([]);
+  expect([rig.replicas.failures, linesOf(rig, SECOND_CLUSTER)]).toEqual([[], []]);
 }
 
 async function expectStopped(rig: Rig, hosts: readonly string[]): Promise<void> {
@@ -179,6 +179,24 @@ describe("writes that the recovery lacks", () => {
     await rig.until(() => knows(rig, leader), 15_000);
     await rig.world.settle(rig.replicas.close(leader), 15_000);
     expectSaved(rig);
+  });
+
+  test.for([
+    ["the replica", 65_000],
+    ["a stop", 16_000],
+  ] as const)("delay %s only for a limited time, if their upload stalls", async ([what, limitMs]) => {
+    const rig = await twoClusters(12);
+    await rig.world.runFor(2_000);
+    for (const host of THREE) rig.replicas.kill(host);
+    rig.heal();
+    const inner = rig.world.backupTarget.through(rig.world.clock);
+    const put: typeof inner.put = (name, ...rest) =>
+      name.startsWith(LOST) ? new Promise(() => {}) : inner.put(name, ...rest);
+    await rig.start(["a"], { backup: { target: { ...inner, put } } });
+    await rig.world.runFor(12_000);
+    expect(rig.stateOf("a").reason).toContain("about to join");
+    await (what === "a stop" ? rig.world.settle(rig.replicas.close("a"), limitMs) : untilJoined(rig, limitMs, ["a"]));
+    expect(linesOf(rig, MAY_HAVE_LOST_WRITES)).toHaveLength(1);
   });
 
   test.for(["down", "hanging", "full"] as const)("delay no replica for long if the target is %s", async (fault) => {

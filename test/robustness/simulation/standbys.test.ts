@@ -297,7 +297,7 @@ describe("a replica that cannot serve sends etcd's clients to another one", () =
     rig.wipe("b");
     partition(rig, ["a"], ["c"]);
     replicas.withoutTarget.add("a");
-    await world.settle(replicas.get("c").autopilot.recover({}), 30_000);
+    await world.settle(replicas.get("c").autopilot.recover({ gone: ["a"] }), 30_000);
     // "a" finds only the marker. With a backup of the new generation, it would stop its member at once.
     for (const name of world.backupTarget.objects.keys()) {
       if (name.startsWith(BACKUPS)) world.backupTarget.objects.delete(name);
