@@ -66,6 +66,8 @@ describe("the old followers stop", () => {
 
   test("when one of them sees the recovery during an election", async () => {
     const rig = await twoClusters(2);
+    // With a backup of the new generation, the replica would move its data aside at once.
+    await rig.world.runFor(INTERVAL_MS);
     const leader = oldLeaderOf(rig);
     const [one, other] = THREE.filter((host) => host !== leader) as [string, string];
     // They hear each other again too late for the first round of the election.
