@@ -37,7 +37,7 @@ interface Call<S> {
 }
 
 /** An estimate of the heap that a waiting call takes, without its key. */
-const CALL_BYTES = 3 << 10;
+const CALL_BYTES = 5 << 10;
 /** The budget of a client's waiting calls. A small memory limit lowers it. */
 const WAITING_BYTES_MAX = 128 << 20;
 const WINS_PER_PAUSE = 8;

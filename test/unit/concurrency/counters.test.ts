@@ -99,7 +99,7 @@ describe("increment", () => {
     const { stage, start } = await openQueues();
     const { client } = await start({ limits: { clientQueueBytes: 100_000, queueViewsBytes: 1 << 20 } });
     const results = await stage.settle(Promise.allSettled(times(100, (i) => increment(client, `n${i % 2}`))));
-    expect(results[20]).toMatchObject({ value: 11 });
+    expect(results[10]).toMatchObject({ value: 6 });
     expect(results[99]).toMatchObject({ reason: { code: "TOO_MANY_REQUESTS", outcome: "rejected" } });
     expect(await stage.settle(increment(client, "other"))).toBe(1);
   });
