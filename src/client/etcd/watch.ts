@@ -6,13 +6,15 @@ import {
   type WatchStream,
   type WatchStreamOptions,
 } from "../../protocol/channel.ts";
-import { FRAME_PREFIX_BYTES, framed, MessageDeframer } from "../../protocol/etcd/framing.ts";
+import { FRAME_PREFIX_BYTES, framed } from "../../protocol/etcd/framing.ts";
 import { WATCH } from "../../protocol/etcd/messages.ts";
 import { errorOf, GRPC, isTokenExpired } from "../../protocol/etcd/status.ts";
+import { ETCD_VERSION } from "../../protocol/etcd/version.ts";
 import type { ResponseHeader } from "../../protocol/key-value.ts";
 import type { WatchRequest, WireWatchResponse } from "../../protocol/watch.ts";
 import type { HttpCall } from "../../transport/http-client.ts";
 import { errorOfCall, undecodableResponse } from "./status.ts";
+import { WatchDeframer } from "./watch-deframer.ts";
 
 export interface EtcdWatchHost {
   readonly version: string;
@@ -47,7 +49,7 @@ export class EtcdWatch implements WatchStream {
   readonly #receiver: WatchReceiver;
   readonly #host: EtcdWatchHost;
   readonly #windowBytes: number;
-  readonly #messages: MessageDeframer;
+  readonly #responses = new WatchDeframer();
   #call: HttpCall | undefined;
   #queue: WatchRequest[] = [];
   /** True while the next request must wait for the response to the previous one. */
@@ -64,7 +66,6 @@ export class EtcdWatch implements WatchStream {
     this.#receiver = receiver;
     this.#host = host;
     this.#windowBytes = windowBytes;
-    this.#messages = new MessageDeframer(Infinity);
   }
 
   request(request: WatchRequest): void {
@@ -156,8 +157,11 @@ export class EtcdWatch implements WatchStream {
       startRevision = this.#createdHeader.revision + 1;
     }
     this.#maxStartRevision = Math.max(this.#maxStartRevision, startRevision);
+    // etcd is slow to make fragments, so `WatchDeframer` makes them. A quorate member reports this version, and needs
+    // fragments to stay within its memory limit.
+    const fragment = create.fragment === true && this.#host.version === ETCD_VERSION;
     // etcd has no `resumed` option, so it reports the compaction again.
-    if (!this.#isClosed) this.#send({ ...create, startRevision, resumed: undefined });
+    if (!this.#isClosed) this.#send({ ...create, startRevision, fragment, resumed: undefined });
   }
 
   #failed(error: unknown): void {
@@ -173,20 +177,20 @@ export class EtcdWatch implements WatchStream {
     const call = this.#host.request(WATCH.path);
     call.onData = (part) => {
       this.#host.noteActivity();
-      const take = (message: Uint8Array): void => {
+      const take = (response: WireWatchResponse, bytes: number): void => {
         if (this.#isClosed) return;
-        const received = this.#receive(WATCH.response.decode(message));
+        const received = this.#receive(response);
         if (received === undefined) return;
         this.#host.observeHeader(received.header);
-        this.#unreadBytes += message.length;
-        this.#receiver.receive(received, message.length);
+        this.#unreadBytes += bytes;
+        this.#receiver.receive(received, bytes);
         // The receiver may have closed the stream. A paused call would then never end.
         if (this.#isClosed || this.#isPaused || this.#unreadBytes < this.#windowBytes) return;
         this.#isPaused = true;
         call.pause();
       };
       try {
-        this.#messages.push(part, take);
+        this.#responses.push(part, take);
       } catch (error) {
         this.end(undecodableResponse(error, true));
       }

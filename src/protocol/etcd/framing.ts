@@ -1,5 +1,5 @@
 /** gRPC message framing, and a few gRPC headers. */
-import { concatBytes, copyBytes, EMPTY, encodeUtf8, put32 } from "../../base/bytes.ts";
+import { concatBytes, copyBytes, EMPTY, encodeUtf8, get32, put32 } from "../../base/bytes.ts";
 import { GRPC, GrpcError } from "./status.ts";
 
 /** The prefix of each message: 1 byte for the compression flag, 4 bytes for the length. */
@@ -17,6 +17,12 @@ export function framePrefix(length: number): Uint8Array {
   const front = new Uint8Array(FRAME_PREFIX_BYTES);
   put32(front, 1, length);
   return front;
+}
+
+/** Reads the prefix at `at`. Throws `GrpcError` if the message is compressed. */
+export function messageLength(bytes: Uint8Array, at: number): number {
+  if (bytes[at] !== 0) throw new GrpcError(GRPC.UNIMPLEMENTED, "grpc: compressed messages are not supported");
+  return get32(bytes, at + 1);
 }
 
 /** Memory accounting for incomplete messages. A negative number releases bytes. */
@@ -119,8 +125,7 @@ export class MessageDeframer {
   }
 
   #lengthAt(bytes: Uint8Array, at: number): number {
-    if (bytes[at] !== 0) throw new GrpcError(GRPC.UNIMPLEMENTED, "grpc: compressed messages are not supported");
-    const length = bytes[at + 1]! * 0x100_0000 + ((bytes[at + 2]! << 16) | (bytes[at + 3]! << 8) | bytes[at + 4]!);
+    const length = messageLength(bytes, at);
     if (length > this.#maxBytes) {
       const text = `grpc: received message larger than max (${length} vs. ${this.#maxBytes})`;
       throw new GrpcError(GRPC.RESOURCE_EXHAUSTED, text);
