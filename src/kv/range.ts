@@ -1,14 +1,15 @@
 /** Reads of one key and of a range (etcd-semantics 2.1). */
 import type { Revision } from "../base/ids.ts";
-import { type PackedKeyValue, PackedRange } from "../protocol/fast-path.ts";
+import { PackedRange } from "../protocol/fast-path.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { following, type Span, spanOf } from "../protocol/range.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
 import type { RangeResult } from "../protocol/responses.ts";
 import { type KeyIndex, NO_KEY } from "./key-index.ts";
+import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { limitOf, SortedRecords } from "./sorted-records.ts";
-import { endOf, type KeyWalker, type Store, sizeOf, stepsFor } from "./store.ts";
+import { endOf, type KeyWalker, type Store, sizeOf } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
 /** A page of a list caches only its first values. A long list would evict all others, and nobody reads its values again. */
@@ -71,14 +72,14 @@ function* readPacked(store: Store, request: RangeRequest, span: Span, context: R
   const { keys, records } = store;
   const { current, budget, resultLimit } = context;
   const cachedMax = request.pageBytes === undefined ? Infinity : CACHED_PER_PAGE;
-  const packed: PackedKeyValue[] = [];
+  const list = new RecordList();
   const { count, more } = yield* scan(store, request, span, context, (key, record) => {
-    const one = records.pack(keys.mainOf(key, record), keys.subOf(key, record), packed.length < cachedMax);
-    budget.left -= stepsFor(one.length);
-    if (!resultLimit.take(one.length)) return false;
-    packed.push(one);
+    const bytes = keys.bytesOf(key, record);
+    if (!resultLimit.take(bytes)) return false;
+    list.add(keys.mainOf(key, record), keys.subOf(key, record), bytes);
     return true;
   });
+  const packed = resultLimit.exceeded ? [] : yield* list.readPacked(records, budget, cachedMax);
   return new PackedRange(current, packed, more, count);
 }
 

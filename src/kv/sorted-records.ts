@@ -2,8 +2,9 @@
 import { compareBytes, EMPTY } from "../base/bytes.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeRequest, SortTarget } from "../protocol/requests.ts";
+import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
-import { type Store, sizeOf, stepsFor } from "./store.ts";
+import { type Store, sizeOf } from "./store.ts";
 import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
 
 /** One result of a range. If possible, its record is read after the sort. */
@@ -12,6 +13,8 @@ interface RankedRecord {
   readonly rank: number;
   readonly main: number;
   readonly sub: number;
+  /** `sizeOf` the key-value, with its value. */
+  readonly bytes: number;
   /** The result itself, if it is known already. */
   readonly kv: KeyValue | undefined;
 }
@@ -55,7 +58,8 @@ export class SortedRecords {
     const store = this.#store;
     const kv = this.#keysOnly && this.#target !== "value" ? store.keyInMemory(key, record) : undefined;
     const { keys } = store;
-    const one = { rank: this.#rankOf(key, record), main: keys.mainOf(key, record), sub: keys.subOf(key, record), kv };
+    const [main, sub] = [keys.mainOf(key, record), keys.subOf(key, record)];
+    const one = { rank: this.#rankOf(key, record), main, sub, bytes: store.sizeAt(key, record), kv };
     this.#hold(memoryOf(one));
     if (this.#records.push(one) === this.#discardAt) this.#discard();
     return this.#resultLimit.mayHold(this.#bytes);
@@ -65,16 +69,19 @@ export class SortedRecords {
   *read(): Slices<KeyValue[]> {
     const kvs: KeyValue[] = [];
     const budget = this.#budget;
+    const unread = new RecordList();
+    const hasAll = this.#keysOnly || this.#target === "value";
     for (const one of this.#resultLimit.wanted ? yield* this.#sort() : []) {
-      if (kvs.length === this.#limit) break;
-      const kv = this.#keyValueOf(one);
-      if (!this.#resultLimit.take(sizeOf(kv))) break;
-      kvs.push(kv);
-      budget.left -= stepsFor(kv.value.length);
-      if (budget.left <= 0) yield;
+      if (kvs.length + unread.length === this.#limit) break;
+      const kv = hasAll ? this.#keyValueOf(one) : undefined;
+      if (!this.#resultLimit.take(kv === undefined ? one.bytes : sizeOf(kv))) break;
+      if (kv === undefined) unread.add(one.main, one.sub, one.bytes);
+      else kvs.push(kv);
+      if (--budget.left <= 0) yield;
     }
+    const result = hasAll ? kvs : yield* unread.readKeyValues(this.#store.records, budget, Infinity);
     this.#hold(-this.#bytes);
-    return kvs;
+    return result;
   }
 
   #hold(bytes: number): void {
@@ -119,21 +126,31 @@ export class SortedRecords {
     };
     let kept: RankedRecord[] = [];
     let bytes = 0;
-    for (const one of this.#records) {
-      const kv = this.#store.records.read(one.main, one.sub);
-      kept.push({ ...one, kv });
-      bytes += sizeOf(kv);
-      resultLimit.heldBytes += sizeOf(kv);
-      budget.left -= stepsFor(kv.value.length);
+    for (let start = 0; start < this.#records.length; ) {
+      const unread = new RecordList();
+      const batch = this.#records.slice(start, start + 2 * limit - kept.length);
+      for (const one of batch) {
+        unread.add(one.main, one.sub, one.bytes);
+        bytes += one.bytes;
+        resultLimit.heldBytes += one.bytes;
+        if (--budget.left <= 0) yield;
+      }
+      // The last value may be discarded at once. If not, it counts below.
+      if (!resultLimit.maySort(bytes - batch.at(-1)!.bytes)) return [];
+      start += batch.length;
+      const kvs = yield* unread.readKeyValues(this.#store.records, budget, Infinity);
+      for (const [at, one] of batch.entries()) {
+        kept.push({ ...one, kv: kvs[at] });
+        if (--budget.left <= 0) yield;
+      }
       if (kept.length >= 2 * limit) {
         kept = yield* sortInSlices(kept, compare, budget, 1);
         for (const dropped of kept.splice(limit)) {
-          bytes -= sizeOf(dropped.kv!);
-          resultLimit.heldBytes -= sizeOf(dropped.kv!);
+          bytes -= dropped.bytes;
+          resultLimit.heldBytes -= dropped.bytes;
         }
       }
       if (!resultLimit.maySort(bytes)) return [];
-      if (budget.left <= 0) yield;
     }
     kept = yield* sortInSlices(kept, compare, budget, 1);
     // The caller counts the values again, as part of the result.
@@ -141,10 +158,10 @@ export class SortedRecords {
     return kept;
   }
 
+  /** Only if the record was read for the sort, or the request wants no values. */
   #keyValueOf({ main, sub, kv }: RankedRecord): KeyValue {
     if (kv !== undefined) return this.#keysOnly ? { ...kv, value: EMPTY } : kv;
-    const { records } = this.#store;
-    return this.#keysOnly ? records.readWithoutValue(main, sub) : records.read(main, sub);
+    return this.#store.records.readWithoutValue(main, sub);
   }
 }
 

@@ -14,6 +14,7 @@ import type { PutRequest } from "../protocol/requests.ts";
 import { CompactedTombstones } from "./compacted-tombstones.ts";
 import { type Change, ChangeHistory } from "./history.ts";
 import { type KeyIndex, NO_KEY } from "./key-index.ts";
+import type { RecordList } from "./record-list.ts";
 import { type ResultLimit, UNBOUNDED } from "./result-limit.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 import { KeyUsage } from "./usage.ts";
@@ -60,6 +61,8 @@ export interface StoreState {
 
 /** Keys read from the index at a time. */
 const PAGE = 256;
+/** The size of a key-value besides its key and value. */
+const KEY_VALUE_BYTES = 32;
 
 export class Store {
   readonly history: ChangeHistory;
@@ -175,10 +178,10 @@ export class Store {
     this.#liveDelta -= 1;
   }
 
-  /** Returns the number of deleted keys. Collects them in `previous`, as far as `resultLimit` allows. */
+  /** Returns the number of deleted keys. Adds their last records to `previous`, as far as `resultLimit` allows. */
   *deleteRange(
     span: Span,
-    previous: KeyValue[] | undefined,
+    previous: RecordList | undefined,
     budget: Budget,
     resultLimit: ResultLimit = UNBOUNDED,
     walker: KeyWalker = this,
@@ -189,9 +192,8 @@ export class Store {
       if (!keys.isLive(key)) return;
       if (previous !== undefined && resultLimit.wanted) {
         const newest = keys.countOf(key) - 1;
-        const kv = this.records.read(keys.mainOf(key, newest), keys.subOf(key, newest));
-        if (resultLimit.take(sizeOf(kv))) previous.push(kv);
-        budget.left -= stepsFor(kv.value.length);
+        const bytes = this.sizeAt(key, newest);
+        if (resultLimit.take(bytes)) previous.add(keys.mainOf(key, newest), keys.subOf(key, newest), bytes);
       }
       this.delete(key, false);
       deleted += 1;
@@ -205,6 +207,12 @@ export class Store {
   exists(name: Uint8Array, at: number): boolean {
     const key = this.keys.find(name);
     return key !== NO_KEY && this.keys.findLive(key, at) >= 0;
+  }
+
+  /** `sizeOf` the key-value in a put's record. Does not read the record. */
+  sizeAt(key: number, record: number): number {
+    const { keys } = this;
+    return KEY_VALUE_BYTES + this.records.contentBytes(keys.bytesOf(key, record), keys.isLeased(key, record));
   }
 
   /** The lease in a record of a key. Does not read the value. */
@@ -363,8 +371,5 @@ export function tombstoneOf(key: Uint8Array, main: Revision, expired: boolean = 
   return expired ? { ...tombstone, expired } : tombstone;
 }
 
-/** Reading a large record takes as long as reading many small ones. */
-export const stepsFor = (bytes: number): number => 1 + (bytes >>> 12);
-
 /** A lower bound for the size of the key-value in a response. `PackedKeyValue.length` counts the same. */
-export const sizeOf = ({ key, value }: KeyValue): number => 32 + key.length + value.length;
+export const sizeOf = ({ key, value }: KeyValue): number => KEY_VALUE_BYTES + key.length + value.length;

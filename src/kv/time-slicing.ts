@@ -8,6 +8,9 @@ export interface Budget {
   left: number;
 }
 
+/** Reading a large record takes as long as reading many small ones. */
+export const stepsFor = (bytes: number): number => 1 + (bytes >>> 12);
+
 /** Yields when the budget is used up. The next slice refills the budget and continues. */
 export type Slices<T> = Generator<undefined, T, undefined>;
 

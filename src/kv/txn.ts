@@ -6,14 +6,14 @@
 import { compareBytes, toByteString } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../base/ids.ts";
-import type { KeyValue } from "../protocol/key-value.ts";
 import { spanOf, TOP } from "../protocol/range.ts";
 import type { Compare, PutRequest, TxnRequest } from "../protocol/requests.ts";
 import type { DeleteRangeResult, OpResult, PutResult, TxnResult } from "../protocol/responses.ts";
 import { readRange } from "./range.ts";
+import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
-import { type KeyWalker, type Store, stepsFor } from "./store.ts";
-import type { Budget, Slices } from "./time-slicing.ts";
+import type { KeyWalker, Store } from "./store.ts";
+import { type Budget, type Slices, stepsFor } from "./time-slicing.ts";
 import { TxnKeys } from "./txn-keys.ts";
 
 /** The leases of one command's puts. The store does not know leases: `Lessor` does. */
@@ -274,8 +274,9 @@ export function* runDeleteRange(
   resultLimit: ResultLimit,
   walker?: KeyWalker,
 ): Slices<DeleteRangeResult> {
-  const prevKvs: KeyValue[] = [];
+  const previous = request.prevKv ? new RecordList() : undefined;
   const span = spanOf(request.key, request.rangeEnd);
-  const deleted = yield* store.deleteRange(span, request.prevKv ? prevKvs : undefined, budget, resultLimit, walker);
+  const deleted = yield* store.deleteRange(span, previous, budget, resultLimit, walker);
+  const prevKvs = previous === undefined ? [] : yield* previous.readKeyValues(store.records, budget, 0);
   return { kind: "deleteRange", revision: store.writeRevision, deleted, prevKvs };
 }
