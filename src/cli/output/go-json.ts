@@ -3,16 +3,25 @@
  * names and order come from each message's field table. etcd's JSON gateway differs: it encodes numbers as strings.
  */
 import { formatId } from "../../base/ids.ts";
-import { RESPONSE_HEADER } from "../../protocol/common-messages.ts";
+import { keyValue, RESPONSE_HEADER } from "../../protocol/common-messages.ts";
 import { type Field, type FieldRows, type FieldsOf, rowsOf, snake } from "../../protocol/fields.ts";
-import type { ResponseHeader } from "../../protocol/key-value.ts";
+import type { KeyValue, ResponseHeader } from "../../protocol/key-value.ts";
 import { RESULTS } from "../../protocol/request-table.ts";
 import type { OpResult, Response, Result } from "../../protocol/responses.ts";
 
 /** Undefined fields are omitted. */
-export type Json = bigint | number | string | boolean | null | readonly Json[] | JsonObject;
+export type Json = bigint | number | string | boolean | null | EncodedJson | readonly Json[] | JsonObject;
 export interface JsonObject {
   readonly [name: string]: Json | undefined;
+}
+
+/** A value that is JSON text already. */
+class EncodedJson {
+  readonly text: string;
+
+  constructor(text: string) {
+    this.text = text;
+  }
 }
 
 /** 64-bit integers stay exact, and HTML-sensitive characters are escaped. */
@@ -24,6 +33,7 @@ export function goJson(value: Json): string {
       (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
     );
   }
+  if (value instanceof EncodedJson) return value.text;
   if (isList(value)) return `[${value.map(goJson).join(",")}]`;
   let fields = "";
   for (const [name, each] of Object.entries(value)) {
@@ -97,8 +107,33 @@ export function fieldJson<T>({ form }: Field<T>, value: T, hexIds?: boolean): Js
   if (form === "noHeader") return {};
   if (typeof form === "string") return value as Json;
   if ("words" in form) return form.words[value as string]!;
+  if ("listOf" in form && form.listOf === keyValue) return keyValuesJson(value as readonly KeyValue[]);
   if ("listOf" in form) return (value as readonly never[]).map((each) => fieldJson(form.listOf, each, hexIds));
   if ("rows" in form) return rowsJson(form.rows, value as object, hexIds);
   const result = value as OpResult;
   return { Response: { [`response_${snake(result.kind)}`]: resultJson(result) } };
+}
+
+/** Key-values are joined this many at a time, so that the parts of their text are garbage early. */
+const JOINED_KEY_VALUES = 256;
+
+/** A fast path for large ranges, with the same output as the field table. Base64 needs no escaping. */
+function keyValuesJson(kvs: readonly KeyValue[]): Json {
+  if (kvs.length === 0) return [];
+  let text = "";
+  for (let at = 0; at < kvs.length; at += JOINED_KEY_VALUES) {
+    const joined = kvs
+      .slice(at, at + JOINED_KEY_VALUES)
+      .map(keyValueText)
+      .join(",");
+    text += at === 0 ? joined : `,${joined}`;
+  }
+  return new EncodedJson(`[${text}]`);
+}
+
+function keyValueText(kv: KeyValue): string {
+  const { key, createRevision, modRevision, version, value, lease } = kv;
+  if (!(key.length && createRevision && modRevision && version)) return goJson(fieldJson(keyValue, kv));
+  const head = `"key":"${base64(key)}","create_revision":${createRevision},"mod_revision":${modRevision},"version":${version}`;
+  return `{${head}${value.length > 0 ? `,"value":"${base64(value)}"` : ""}${lease === 0n ? "" : `,"lease":${lease}`}}`;
 }

@@ -3,6 +3,7 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import { CommandError } from "../../../src/cli/exit.ts";
 import { FORMATS, type Format } from "../../../src/cli/output/formats.ts";
+import { fieldJson, goJson } from "../../../src/cli/output/go-json.ts";
 import {
   formatHashes,
   formatHealth,
@@ -14,6 +15,7 @@ import {
 } from "../../../src/cli/output/responses.ts";
 import type { HealthIssue } from "../../../src/health/checks.ts";
 import type { MemberStats, Sample, Stats } from "../../../src/health/stats.ts";
+import { keyValue } from "../../../src/protocol/common-messages.ts";
 import type { KeyValue, Member, ResponseHeader } from "../../../src/protocol/key-value.ts";
 import type { AlarmResult, Result, StatusResult } from "../../../src/protocol/responses.ts";
 
@@ -532,4 +534,17 @@ describe("doctor", () => {
       '{"healthy":false,"issues":[{"id":"DatabaseQuotaLowSpace","severity":"critical","member":"n2","text":"n2 is full","action":"Compact.","command":"compact"}]}\n',
     );
   });
+});
+
+test.each([1, 256, 257, 600])("the JSON of %d key-values is what the field table gives for each", (count) => {
+  const kinds = [
+    kv("k", "<v>"),
+    kv("k", ""),
+    kv("", "v"),
+    kv("k", "v", leaseId(-(2n ** 63n))),
+    { ...kv("k", ""), version: 0 },
+  ];
+  const kvs = Array.from({ length: count }, (_, i) => ({ ...kinds[i % kinds.length]!, modRevision: revision(i + 1) }));
+  const json = shown({ kind: "range", revision: revision(7), kvs, more: false, count }, { format: "json" });
+  expect(json).toContain(`,"kvs":${goJson(kvs.map((each) => fieldJson(keyValue, each)))},"count":${count}}`);
 });
