@@ -6,18 +6,14 @@ import { revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import { TOP } from "../protocol/range.ts";
 import type { HashKvResult } from "../protocol/responses.ts";
+import { RecordList } from "./record-list.ts";
 import type { Store } from "./store.ts";
-import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
+import type { Budget, Slices } from "./time-slicing.ts";
 
-interface HashedRecord {
-  readonly main: number;
-  readonly sub: number;
-  /**
-   * The record is not above the compact revision, and a read at the hashed revision does not see it. As in etcd, such
-   * records are hashed only if no key exists at the hashed revision.
-   */
-  readonly spare: boolean;
-}
+/** The most bytes that `writeRecordKey` writes. */
+const RECORD_KEY_BYTES = 18;
+/** The most bytes that `writeKeyValue` adds to a key and a value: six tags, each with a varint. */
+const FIELDS_BYTES = 66;
 
 /** Throws `FUTURE_REVISION` or `COMPACTED`. */
 export function hashRevision(store: Store, requested: number): number {
@@ -44,7 +40,12 @@ export function* hashKv(
   cursor: HashCursor = { next: undefined },
 ): Slices<HashKvResult> {
   const { compactRevision, revision: current, keys } = store;
-  const found: HashedRecord[] = [];
+  const found = new RecordList();
+  /**
+   * For each record: it is not above the compact revision, and a read at the hashed revision does not see
+   * it. As in etcd, such records are hashed only if no key exists at the hashed revision.
+   */
+  const isSpare: boolean[] = [];
   let keepsAny = false;
   yield* store.walk({ single: false, low: "", high: TOP }, budget, (key) => {
     const newest = keys.findRecord(key, at);
@@ -55,77 +56,76 @@ export function* hashKv(
       budget.left -= 1;
       // Older etcd servers remove the tombstone at the compact revision and newer ones keep it. Neither hashes it.
       if (main === compactRevision && keys.versionOf(key, record) === 0) continue;
-      const spare = main <= compactRevision && !(isKept && record === newest);
-      found.push({ main, sub: keys.subOf(key, record), spare });
+      isSpare.push(main <= compactRevision && !(isKept && record === newest));
+      found.add(main, keys.subOf(key, record), keys.bytesOf(key, record));
     }
   });
-  const records = yield* sortInSlices(found, (a, b) => a.main - b.main || a.sub - b.sub, budget);
+  const { mains, subs } = found;
+  const order = yield* found.storedOrder(budget);
+  const revisionAt = (at: number | undefined): HashCursor["next"] =>
+    at === undefined ? undefined : { main: mains[at]!, sub: subs[at]! };
   let hash = crc32c(encodeUtf8("key"));
   // One buffer, reused for all records.
-  const tombstoneKey = recordKey(0, 0, true);
-  const putKey = tombstoneKey.subarray(0, 17);
-  cursor.next = records[0];
+  let bytes = new Uint8Array(0);
+  cursor.next = revisionAt(order[0]);
   if (cursor.next !== undefined) yield;
-  for (let i = 0; i < records.length; i++) {
-    const { main, sub, spare } = records[i]!;
-    if (spare && keepsAny) continue;
-    const kv = store.records.read(main, sub);
-    writeCounter(tombstoneKey, 0, main);
-    writeCounter(tombstoneKey, 9, sub);
-    hash = crc32c(kv.version === 0 ? tombstoneKey : putKey, hash);
-    // Concatenating the parts first would cost more than the hash.
-    for (const part of partsOf(kv)) hash = crc32c(part, hash);
+  for (let i = 0; i < order.length; i++) {
+    const position = order[i]!;
+    if (isSpare[position] && keepsAny) continue;
+    const kv = store.records.read(mains[position]!, subs[position]!);
+    const maxBytes = RECORD_KEY_BYTES + FIELDS_BYTES + kv.key.length + kv.value.length;
+    if (maxBytes > bytes.length) bytes = new Uint8Array(2 * maxBytes);
+    const keyEnd = writeRecordKey(bytes, mains[position]!, subs[position]!, kv.version === 0);
+    hash = crc32c(bytes.subarray(0, writeKeyValue(bytes, keyEnd, kv)), hash);
     budget.left -= 1;
     if (budget.left <= 0) {
-      cursor.next = records[i + 1];
+      cursor.next = revisionAt(order[i + 1]);
       yield;
     }
   }
   return { kind: "hashKv", revision: current, hash, compactRevision, hashRevision: revision(at) };
 }
 
-/** etcd's key of a stored record: main revision, `_`, sub revision, and for a tombstone `t`. */
-export function recordKey(main: number, sub: number, isTombstone: boolean): Uint8Array {
-  const bytes = new Uint8Array(isTombstone ? 18 : 17);
-  writeCounter(bytes, 0, main);
-  bytes[8] = 0x5f;
-  writeCounter(bytes, 9, sub);
-  if (isTombstone) bytes[17] = 0x74;
-  return bytes;
+/** Writes etcd's key of a stored record: main revision, `_`, sub revision, and for a tombstone `t`. Returns its end. */
+export function writeRecordKey(to: Uint8Array, main: number, sub: number, isTombstone: boolean): number {
+  writeCounter(to, 0, main);
+  to[8] = 0x5f;
+  writeCounter(to, 9, sub);
+  if (!isTombstone) return RECORD_KEY_BYTES - 1;
+  to[17] = 0x74;
+  return RECORD_KEY_BYTES;
 }
 
-/** The parts of mvccpb.KeyValue as protobuf. A tombstone has only the field `key`. */
-export function partsOf(kv: KeyValue): Uint8Array[] {
-  const head: number[] = [];
-  if (kv.key.length > 0) varint(head, 0x0a, kv.key.length);
-  if (kv.version === 0) return [Uint8Array.from(head), kv.key];
-  const tail: number[] = [];
-  if (kv.createRevision !== 0) varint(tail, 0x10, kv.createRevision);
-  if (kv.modRevision !== 0) varint(tail, 0x18, kv.modRevision);
-  varint(tail, 0x20, kv.version);
-  if (kv.value.length > 0) varint(tail, 0x2a, kv.value.length);
-  const parts = [Uint8Array.from(head), kv.key, Uint8Array.from(tail), kv.value];
-  if (kv.lease !== 0n) {
-    const lease = [0x30];
-    // A negative int64 takes ten bytes.
-    for (let rest = BigInt.asUintN(64, kv.lease); ; rest >>= 7n) {
-      if (rest < 0x80n) {
-        lease.push(Number(rest));
-        break;
-      }
-      lease.push(Number(rest & 0x7fn) | 0x80);
-    }
-    parts.push(Uint8Array.from(lease));
-  }
-  return parts;
+/** Writes mvccpb.KeyValue as protobuf, and returns its end. A tombstone has only the field `key`. */
+export function writeKeyValue(to: Uint8Array, start: number, kv: KeyValue): number {
+  let at = writeBytes(to, start, 0x0a, kv.key);
+  if (kv.version === 0) return at;
+  at = writeNumber(to, at, 0x10, kv.createRevision);
+  at = writeNumber(to, at, 0x18, kv.modRevision);
+  at = writeNumber(to, at, 0x20, kv.version);
+  at = writeBytes(to, at, 0x2a, kv.value);
+  if (kv.lease === 0n) return at;
+  to[at++] = 0x30;
+  // A negative int64 takes ten bytes.
+  let rest = BigInt.asUintN(64, kv.lease);
+  for (; rest >= 0x80n; rest >>= 7n) to[at++] = Number(rest & 0x7fn) | 0x80;
+  to[at++] = Number(rest);
+  return at;
 }
 
-function varint(out: number[], tag: number, value: number): void {
-  out.push(tag);
+function writeBytes(to: Uint8Array, start: number, tag: number, bytes: Uint8Array): number {
+  const at = writeNumber(to, start, tag, bytes.length);
+  to.set(bytes, at);
+  return at + bytes.length;
+}
+
+/** Protobuf omits a field that is 0 or empty. */
+function writeNumber(to: Uint8Array, start: number, tag: number, value: number): number {
+  if (value === 0) return start;
+  let at = start;
   let rest = value;
-  while (rest >= 0x80) {
-    out.push((rest % 0x80) | 0x80);
-    rest = Math.floor(rest / 0x80);
-  }
-  out.push(rest);
+  to[at++] = tag;
+  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) to[at++] = (rest % 0x80) | 0x80;
+  to[at++] = rest;
+  return at;
 }

@@ -2,9 +2,8 @@
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { concatBytes } from "../../../src/base/bytes.ts";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
-import { partsOf, recordKey } from "../../../src/kv/hash-kv.ts";
+import { writeKeyValue, writeRecordKey } from "../../../src/kv/hash-kv.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { HashKvResult } from "../../../src/protocol/responses.ts";
@@ -152,15 +151,19 @@ describe("hashKv", () => {
   });
 });
 
-describe("recordKey", () => {
+const scratch = new Uint8Array(100);
+
+describe("writeRecordKey", () => {
+  const recordKey = (main: number, sub: number, isTombstone: boolean): Uint8Array =>
+    scratch.slice(0, writeRecordKey(scratch, main, sub, isTombstone));
   test("is main, underscore and sub, with a trailing t for a tombstone", () => {
     expect([...recordKey(0x1_0000_0002, 3, false)]).toEqual([0, 0, 0, 1, 0, 0, 0, 2, 0x5f, 0, 0, 0, 0, 0, 0, 0, 3]);
     expect([...recordKey(7, 0, true)]).toEqual([0, 0, 0, 0, 0, 0, 0, 7, 0x5f, 0, 0, 0, 0, 0, 0, 0, 0, 0x74]);
   });
 });
 
-describe("partsOf", () => {
-  const encodeKeyValue = (kv: KeyValue): Uint8Array => concatBytes(partsOf(kv));
+describe("writeKeyValue", () => {
+  const encodeKeyValue = (kv: KeyValue): Uint8Array => scratch.slice(1, writeKeyValue(scratch, 1, kv));
   const kv = {
     key: bytes("k"),
     createRevision: revision(300),
