@@ -1,4 +1,7 @@
-/** The bundles of the package, with paths below `dist`. scripts/build.mjs writes them. Decision 15 has the reasons. */
+/**
+ * The bundles of the package, with paths below `dist`. scripts/build.mjs writes them.
+ * docs/internals/design/code.md#package has the reasons.
+ */
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 

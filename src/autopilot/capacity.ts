@@ -1,4 +1,4 @@
-/** Whether a replica has room for the cluster's data (decision 65). It is pure. */
+/** Whether a replica has room for the cluster's data (docs/internals/design/memory.md#small-replicas). It is pure. */
 
 import { type Quotas, quotasOf } from "../platform/limits.ts";
 import type { Resources } from "../platform/world.ts";

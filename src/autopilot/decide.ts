@@ -1,5 +1,5 @@
 /**
- * The decisions of the autopilot about membership, as pure functions (docs/internals/decisions/0047 and 0051). Each
+ * The decisions of the autopilot about membership, as pure functions (docs/internals/design/replicas.md). Each
  * step is an ordinary membership change that the existing quorum commits. So a wrong guess about who is dead costs a
  * snapshot, and never a write. `test/unit/autopilot/testdata` has examples.
  *
@@ -8,7 +8,8 @@
  * - *silent*: it has no Raft connection to the leader, and its process sends no report (`silentMs`).
  * - *lagging*: it has not caught up, and gets no snapshot. Its log may still grow (`laggingMs`).
  * - *stalled*: it is lagging, and its log has not grown for `swapAfterMs` (`isStalled`).
- * - *limping*: it responds, but keeps persisting entries much later than a quorum without it (`limp`, decision 81).
+ * - *limping*: it responds, but keeps persisting entries much later than a quorum without it (`limp`,
+ * docs/internals/design/replication.md#gray-failures).
  * - *unresponsive*: it has missed the heartbeats of the last 500 ms, even if its connection is open (`isUnresponsive`).
  * - *late*: it has called `close()`, and its time to wait for a successor is over (`isLate`).
  * - *lost*: a voter that is disconnected or unresponsive, and whose swap is due within a minute (`isLost`).

@@ -32,7 +32,7 @@ import type { Shutdown } from "./decide.ts";
 
 /** Identifies one generation of a cluster. Two identities are the same only if both `id` and `peerId` are equal. */
 export interface ClusterIdentity {
-  /** The random id from the log, which clients see (docs/internals/decisions/0030). */
+  /** The random id from the log, which clients see (docs/internals/design/replication.md#cluster-id). */
   readonly id: ClusterId;
   /** The cluster id in the handshake between members. Each generation has its own. */
   readonly peerId: ClusterId;

@@ -1,6 +1,6 @@
 /**
  * A chain is a snapshot, and the log objects that follow it without a gap. These pure functions find chains by the names
- * of the objects alone (docs/internals/decisions/0057).
+ * of the objects alone (docs/internals/design/backups.md#log-shipping).
  */
 import { type Backup, nameOf, newestFirst, type Position } from "./names.ts";
 

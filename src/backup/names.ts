@@ -1,4 +1,4 @@
-/** What a backup target holds. It is pure (docs/internals/decisions/0053 and 0057). */
+/** What a backup target holds. It is pure (docs/internals/design/backups.md). */
 import { StoreError } from "../base/errors.ts";
 import { type ClusterId, clusterId, formatId, parseId } from "../base/ids.ts";
 import { otherFormat } from "../storage/corruption.ts";

@@ -1,4 +1,4 @@
-/** Whose a backup target is. It is pure (docs/internals/decisions/0056). */
+/** Whose a backup target is. It is pure (docs/internals/design/backups.md#restart-in-place). */
 import { type ClusterId, formatId } from "../base/ids.ts";
 import { type Contents, newestUpload } from "./catalog.ts";
 

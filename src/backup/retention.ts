@@ -1,6 +1,6 @@
 /**
- * Which backups are deleted. It is pure (docs/internals/decisions/0057). Each rule below names what it keeps, and an object
- * that no rule keeps has expired.
+ * Which backups are deleted. It is pure (docs/internals/design/backups.md#log-shipping). Each rule below names what it
+ * keeps, and an object that no rule keeps has expired.
  *
  * All lists are newest first. A *state* is an object that a chain reaches, so the state at its end can be restored.
  */

@@ -1,6 +1,6 @@
 /**
  * Counters and ids. Counters are numbers, because they never reach 2^53. Ids can use all 64 bits, so they are bigints
- * (docs/internals/decisions/0001).
+ * (docs/internals/design/code.md#encoding).
  */
 declare const brand: unique symbol;
 /** A `T` that the compiler does not confuse with other counters or ids. At runtime it is a plain `T`. */

@@ -6,7 +6,10 @@ import { tmpdir } from "node:os";
 
 const OTHERS_MAY_WRITE = 0o022;
 
-/** Lets Node.js 22 and newer reuse the code that V8 compiled at an earlier start (docs/internals/decisions/0033). */
+/**
+ * Lets Node.js 22 and newer reuse the code that V8 compiled at an earlier start
+ * (docs/internals/design/code.md#package).
+ */
 function useCompileCache(): void {
   const { enableCompileCache } = nodeModule as { enableCompileCache?: (directory: string) => unknown };
   if (enableCompileCache === undefined) return;

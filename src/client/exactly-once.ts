@@ -1,8 +1,8 @@
 /**
- * Exactly-once writes, client side (thesis 6.3; design section 7). The client registers a client session with the
- * cluster, and gives each write a sequence number. A write keeps its number across retries, so the cluster can
- * deduplicate it. Once a write's call has completed, the client's next write acknowledges its number. The cluster then
- * rejects attempts that arrive late.
+ * Exactly-once writes, client side (thesis 6.3; docs/internals/spec/member.md#exactly-once-writes). The client
+ * registers a client session with the cluster, and gives each write a sequence number. A write keeps its number across
+ * retries, so the cluster can deduplicate it. Once a write's call has completed, the client's next write acknowledges
+ * its number. The cluster then rejects attempts that arrive late.
  *
  * A registration has a window of 1,024 sequence numbers, starting at the lowest number still in flight. So one slow
  * call can fill a registration's window. The client then uses another registration.

@@ -1,8 +1,8 @@
 /**
- * The open sessions of one client, and what happens to them when it closes (docs/internals/decisions/0062). An embedded
- * member revokes them. Otherwise the restarted application would wait a whole TTL for its own locks. But a session with
- * a job is never revoked before that job is over. A job is a function that runs under a lock, or a lock that the
- * application holds until it releases it.
+ * The open sessions of one client, and what happens to them when it closes
+ * (docs/internals/design/replicas.md#shutdown). An embedded member revokes them. Otherwise the restarted application
+ * would wait a whole TTL for its own locks. But a session with a job is never revoked before that job is over. A job is
+ * a function that runs under a lock, or a lock that the application holds until it releases it.
  */
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";

@@ -1,6 +1,7 @@
 /**
- * Limits how often the calls and watches of one client retry for lack of a leader (docs/internals/decisions/0086). A
- * member that has long had none rejects them quickly, so hundreds of them would keep both sides busy.
+ * Limits how often the calls and watches of one client retry for lack of a leader
+ * (docs/internals/design/locks.md#after-an-outage). A member that has long had none rejects them quickly, so hundreds
+ * of them would keep both sides busy.
  */
 import type { Clock, Timer } from "../platform/clock.ts";
 

@@ -1,7 +1,7 @@
 /**
  * The router of a node: it creates the node's clients, and knows where their calls can go. That is the member in this
  * process while it votes, and otherwise the peer ports of the voters. To a client, each change of role is a failover,
- * so its sessions, watches and retried writes continue (docs/internals/decisions/0048).
+ * so its sessions, watches and retried writes continue (docs/internals/design/replicas.md#routing).
  */
 
 import { StoreError } from "../base/errors.ts";

@@ -1,6 +1,7 @@
 /**
  * Writes that have a put with a `ttl`. A member grants the lease in the same command. etcd cannot, so
- * there the client grants the leases first, and revokes those that stay unused (decision 45).
+ * there the client grants the leases first, and revokes those that stay unused
+ * (docs/internals/design/locks.md#puts-with-a-ttl).
  */
 import type { Abortable } from "../base/abort.ts";
 import { forCaller, StoreError } from "../base/errors.ts";

@@ -1,6 +1,7 @@
 /**
- * The memory budget for the unread events of all watches of a process (decision 68). The member's history has the same
- * events. So a watch can drop them, close its stream, and resume at its first unread revision. Browsers have no budget.
+ * The memory budget for the unread events of all watches of a process (docs/internals/design/memory.md#watch-events).
+ * The member's history has the same events. So a watch can drop them, close its stream, and resume at its first unread
+ * revision. Browsers have no budget.
  */
 import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";

@@ -1,6 +1,6 @@
 /**
- * The memory budget for the lock calls of a process that wait (docs/internals/decisions/0067). A call beyond it is
- * rejected, and not queued: it may come from a holder, for which the admitted calls wait.
+ * The memory budget for the lock calls of a process that wait (docs/internals/design/memory.md#waiting-locks). A call
+ * beyond it is rejected, and not queued: it may come from a holder, for which the admitted calls wait.
  */
 import { StoreError } from "../base/errors.ts";
 

@@ -1,6 +1,7 @@
 /**
- * Revokes the lease of a lock whose keys `commitAndRelease` has deleted (docs/internals/decisions/0090). The lease blocks
- * nobody. So its revoke waits for the client's next write, and the members commit both together.
+ * Revokes the lease of a lock whose keys `commitAndRelease` has deleted
+ * (docs/internals/design/locks.md#commit-and-release). The lease blocks nobody. So its revoke waits for the client's
+ * next write, and the members commit both together.
  */
 import type { LeaseId } from "../base/ids.ts";
 import type { ClientView } from "../client/namespace.ts";

@@ -3,7 +3,7 @@
  * alive.
  *
  * A watch reports the change immediately. But a watch can stall without an error, for example on a partitioned member.
- * So a linearizable read also confirms the key three times per TTL (docs/internals/decisions/0039).
+ * So a linearizable read also confirms the key three times per TTL (docs/internals/design/locks.md#holders).
  */
 import { type Abortable, Cancellation } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";

@@ -70,7 +70,7 @@ export class ClientLockHost implements LockHost {
     return viewsOf(this.#client).wait({ queueKey, token, permits, user: 0, isForeign, checkOldest, signal });
   }
 
-  /** Only a warning, because another task of the process may rightly wait (docs/internals/decisions/0039). */
+  /** Only a warning, because another task of the process may rightly wait (docs/internals/design/locks.md#holders). */
   #warnOfSelfWait({ queueKey, enqueuedAt }: Turn): void {
     const { sessions, warn } = this.#client.host;
     const [oldest] = holdersOf.get(sessions)?.get(queueIn(this.#client, queueKey)) ?? [];
@@ -155,7 +155,7 @@ interface Confirmed {
 
 /**
  * The period from acquiring a lock or a leadership until it is released or lost. It is lost when the session ends, when
- * a key is deleted, or when no read has confirmed a key for a whole TTL (docs/internals/decisions/0039).
+ * a key is deleted, or when no read has confirmed a key for a whole TTL (docs/internals/design/locks.md#holders).
  */
 export class Holder {
   readonly session: Session;

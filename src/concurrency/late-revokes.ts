@@ -1,6 +1,7 @@
 /**
- * Revokes the leases of locks after a long outage (docs/internals/decisions/0086). A new leader renews all leases, so
- * their keys would block their queues for one more TTL. A late revoke is safe, because no call reuses a lease.
+ * Revokes the leases of locks after a long outage (docs/internals/design/locks.md#after-an-outage). A new leader renews
+ * all leases, so their keys would block their queues for one more TTL. A late revoke is safe, because no call reuses a
+ * lease.
  */
 import type { LeaseId } from "../base/ids.ts";
 import type { ClientView } from "../client/namespace.ts";

@@ -1,7 +1,8 @@
 /**
  * A waiter and a holder on a lease of their own: `withLock` and all calls like it. Nobody shares the lease, so a lock
- * takes two writes (docs/internals/decisions/0044). One grants the lease and enters the queues. The other revokes the
- * lease, which deletes the keys. With `commitAndRelease`, the holder's last transaction deletes them instead (decision 90).
+ * takes two writes (docs/internals/design/locks.md#lock-engine). One grants the lease and enters the queues. The other
+ * revokes the lease, which deletes the keys. With `commitAndRelease`, the holder's last transaction deletes them
+ * instead (docs/internals/design/locks.md#commit-and-release).
  */
 
 import type { Abortable } from "../base/abort.ts";

@@ -1,6 +1,6 @@
 /**
- * Which replica of `withShards` gets which shard (docs/internals/decisions/0085). The registration, the hash and the
- * choice of the owner are a format: releases that disagree about them leave shards without an owner.
+ * Which replica of `withShards` gets which shard (docs/internals/spec/locks.md#shards). The registration, the hash and
+ * the choice of the owner are a format: releases that disagree about them leave shards without an owner.
  */
 import { encodeUtf8 } from "../base/bytes.ts";
 import { HalfSipHash } from "../base/half-sip-hash.ts";

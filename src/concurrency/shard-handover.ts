@@ -1,4 +1,4 @@
-/** When a replica of `withShards` gives up a shard that it still lists (docs/internals/decisions/0085). */
+/** When a replica of `withShards` gives up a shard that it still lists (docs/internals/design/locks.md#shards). */
 import type { Abortable } from "../base/abort.ts";
 import { exponentialBackoff } from "../base/backoff.ts";
 import type { ClientView } from "../client/namespace.ts";

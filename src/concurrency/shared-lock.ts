@@ -1,4 +1,4 @@
-/** Semaphores and read locks: locks with several holders (docs/internals/decisions/0046). */
+/** Semaphores and read locks: locks with several holders (docs/internals/design/locks.md#shared-locks). */
 import { check, func, positive } from "../base/validate.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { READERS } from "../lock-queue/sharing.ts";

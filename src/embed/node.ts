@@ -166,7 +166,7 @@ export class Node implements AsyncDisposable {
         throw badConfig("backup.target cannot move to a worker thread: use backup.url, or no thread");
       }
       const log = withoutErrors(logger);
-      // The member's code is loaded only in the thread that runs it (decision 49).
+      // The member's code is loaded only in the thread that runs it (docs/internals/design/replicas.md#worker-thread).
       const threads = thread === true ? await import("./thread.ts") : undefined;
       const settings = autopilot === true ? {} : autopilot || undefined;
       const router = await openRouter(rest, settings, options.log && log);

@@ -1,6 +1,6 @@
 /**
  * Process metrics, under the names that most dashboards use. The usual library for them is not used, because it cannot
- * be stopped (docs/internals/decisions/0042).
+ * be stopped (docs/internals/design/code.md#libraries).
  */
 import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics } from "node:v8";

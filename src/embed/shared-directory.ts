@@ -1,6 +1,6 @@
 /**
  * Several processes with one data directory, as under pm2 or `node:cluster`. One runs the replica. Each of the others is
- * a spare that listens nowhere, and takes over when the directory is free (docs/internals/decisions/0048).
+ * a spare that listens nowhere, and takes over when the directory is free (docs/internals/design/replicas.md#routing).
  */
 
 import { deferred } from "../base/deferred.ts";

@@ -1,4 +1,7 @@
-/** The entry point of the worker thread that runs a member (decision 49). The build makes it `dist/cjs/thread-worker.js`. */
+/**
+ * The entry point of the worker thread that runs a member (docs/internals/design/replicas.md#worker-thread). The build
+ * makes it `dist/cjs/thread-worker.js`.
+ */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";

@@ -1,4 +1,7 @@
-/** `thread: true`: runs a member in a worker thread, and stands in for it in the application's thread (decision 49). */
+/**
+ * `thread: true`: runs a member in a worker thread, and stands in for it in the application's thread
+ * (docs/internals/design/replicas.md#worker-thread).
+ */
 import { readFileSync } from "node:fs";
 // Imported under another name, because some bundles declare `createRequire` themselves.
 import { createRequire as requireFrom } from "node:module";

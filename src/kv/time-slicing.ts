@@ -1,6 +1,6 @@
 /**
  * Time slicing: splits long work into slices, so that the event loop can run between them. A slice is measured in
- * steps, never in time, so that a simulation stays deterministic (design section 4).
+ * steps, never in time, so that a simulation stays deterministic (docs/internals/spec/member.md#loops).
  */
 
 /** Steps left in this slice. A step is one key visited, or one record read or written. */

@@ -1,7 +1,7 @@
 /**
- * The key limit of transactions: bounds the keys that a transaction in the log visits (docs/internals/decisions/0035).
- * Every member must reach the same decision, even when a later release replays the log. So the counting rule is frozen,
- * and it depends only on replicated data:
+ * The key limit of transactions: bounds the keys that a transaction in the log visits
+ * (docs/internals/design/storage.md#transaction-limit). Every member must reach the same decision, even when a later
+ * release replays the log. So the counting rule is frozen, and it depends only on replicated data:
  *
  * - All compares of each transaction that is reached count, and the operations of the branches that are taken.
  * - Each of them counts the keys in its range that are live before the transaction. A range with a revision

@@ -1,4 +1,7 @@
-/** Counts how much of the store is live data, and how much is history. The quotas read these counts (decision 65). */
+/**
+ * Counts how much of the store is live data, and how much is history. The quotas read these counts
+ * (docs/internals/design/memory.md#quotas).
+ */
 import type { KeyIndex } from "./key-index.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 

@@ -11,8 +11,9 @@
  *   Then an entry of a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
  * - Name each lease by its `Grant` in these proposals. Then they cannot reach a later lease with the same id.
  *
- * A leader runs the lease clock on from the time that it finds in the state (decision 75). It rounds the clock down,
- * and a checkpoint up. So the next leader never finds less time between them than the lease has left.
+ * A leader runs the lease clock on from the time that it finds in the state
+ * (docs/internals/design/locks.md#lease-clock). It rounds the clock down, and a checkpoint up. So the next leader never
+ * finds less time between them than the lease has left.
  */
 import type { LeaseId } from "../base/ids.ts";
 import { type Grant, type Lease, NO_CHECKPOINT } from "./lease.ts";

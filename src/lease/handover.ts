@@ -1,4 +1,7 @@
-/** Which leases get a checkpoint before a planned handover of the leadership (decision 75). */
+/**
+ * Which leases get a checkpoint before a planned handover of the leadership
+ * (docs/internals/design/locks.md#lease-clock).
+ */
 import { type Lease, NO_CHECKPOINT } from "./lease.ts";
 import type { Lessor } from "./lessor.ts";
 

@@ -1,4 +1,7 @@
-/** The replicated fields of all leases, in columns by slot, and the handle of one lease (decision 74). */
+/**
+ * The replicated fields of all leases, in columns by slot, and the handle of one lease
+ * (docs/internals/design/memory.md#leases).
+ */
 import { fail } from "../base/assert.ts";
 import { BitColumn, Column, WideColumn } from "../base/column.ts";
 import { formatId, type LeaseId } from "../base/ids.ts";
@@ -9,7 +12,10 @@ export const NO_CHECKPOINT = 0;
 /** No lease has this serial number. */
 export const NO_SERIAL = 0;
 
-/** Names one lease. Its id alone does not, because a client may revoke a lease and grant the id again (decision 77). */
+/**
+ * Names one lease. Its id alone does not, because a client may revoke a lease and grant the id again
+ * (docs/internals/design/locks.md#serial-numbers).
+ */
 export interface Grant {
   readonly id: LeaseId;
   /** From the lessor's counter, which wraps after 2^32 - 1 grants. So compare serial numbers only for equality. */
@@ -23,7 +29,10 @@ export interface LeaseRecord extends Grant {
   readonly expiresAt: number;
   /** The number of the user who was granted the lease; 0 if authentication was disabled. */
   readonly owner: number;
-  /** False for a lease from before a recovery. It only keeps its keys until it expires (decision 61). */
+  /**
+   * False for a lease from before a recovery. It only keeps its keys until it expires
+   * (docs/internals/design/backups.md#after-a-recovery).
+   */
   readonly isRenewable: boolean;
 }
 

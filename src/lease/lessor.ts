@@ -48,7 +48,7 @@ export interface EmptiedLease {
 
 /**
  * What a lease counts: its rows in the table, and the leader's timers. Followers count the timers too, because each may
- * become the leader. Decision 74 adds up the bytes.
+ * become the leader. docs/internals/design/memory.md#leases adds up the bytes.
  */
 const LEASE_BYTES = 43;
 /** What an attached key counts: its rows in `Attachments`. */
@@ -82,8 +82,8 @@ export class Lessor {
   }
 
   /**
-   * The lease clock, in seconds (decision 75). Checkpoints expire by this clock, so one entry that advances it shortens
-   * them all. It is never ahead of the time that the leaders have seen pass.
+   * The lease clock, in seconds (docs/internals/design/locks.md#lease-clock). Checkpoints expire by this clock, so one
+   * entry that advances it shortens them all. It is never ahead of the time that the leaders have seen pass.
    */
   get clock(): number {
     return this.#clock;

@@ -1,6 +1,6 @@
 /**
- * Gives each lease a slot, which is its row in all columns (decision 74). A hash table finds the slot by the lease's id.
- * It grows by one bucket at a time (linear hashing), as that of the key index does.
+ * Gives each lease a slot, which is its row in all columns (docs/internals/design/memory.md#leases). A hash table finds
+ * the slot by the lease's id. It grows by one bucket at a time (linear hashing), as that of the key index does.
  */
 import { Column } from "../base/column.ts";
 import { HalfSipHash } from "../base/half-sip-hash.ts";

@@ -1,6 +1,7 @@
 /**
- * How a stop of the cluster counts for keys with a `ttl` (decision 75). The leader writes its wall clock into the log. The
- * first leader after a stop compares its own wall clock with the last such timestamp.
+ * How a stop of the cluster counts for keys with a `ttl` (docs/internals/design/locks.md#lease-clock). The leader
+ * writes its wall clock into the log. The first leader after a stop compares its own wall clock with the last such
+ * timestamp.
  */
 import { NO_LEASE, type Term } from "../base/ids.ts";
 import type { Checkpoint } from "./expiry.ts";

@@ -179,8 +179,8 @@ export function sessionLost(kind: QueueKind, leaseId: LeaseId, cause?: unknown):
 }
 
 /**
- * The error for a violated invariant of mutual exclusion (docs/internals/decisions/0052). It must fail only the call, so
- * never let it escape from a timer or a callback.
+ * The error for a violated invariant of mutual exclusion (docs/internals/spec/locks.md#invariants). It must fail only
+ * the call, so never let it escape from a timer or a callback.
  */
 export function violated(invariant: string): StoreError {
   return new StoreError("INTERNAL", {

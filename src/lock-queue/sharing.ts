@@ -1,6 +1,6 @@
 /**
- * Which keys of a queue hold the lock (docs/internals/decisions/0046). The key of a reader or of a semaphore has a mark
- * at the start of its value. Every other key is exclusive, including the keys of etcd's clients.
+ * Which keys of a queue hold the lock (docs/internals/design/locks.md#shared-locks). The key of a reader or of a
+ * semaphore has a mark at the start of its value. Every other key is exclusive, including the keys of etcd's clients.
  *
  * The rule looks only at older keys, and those can only disappear. So a holder stays a holder until its own key is
  * deleted.

@@ -1,7 +1,7 @@
 /**
- * How waiters learn that it is their turn (docs/internals/decisions/0044). While callers wait for a queue, their member
- * or their client keeps a view of it: its keys, in the order of their creation. One read fills the view, and one watch
- * updates it. So a release wakes the next waiter in constant time.
+ * How waiters learn that it is their turn (docs/internals/design/locks.md#lock-engine). While callers wait for a queue,
+ * their member or their client keeps a view of it: its keys, in the order of their creation. One read fills the view,
+ * and one watch updates it. So a release wakes the next waiter in constant time.
  *
  * A view may be stale. That is safe: a new key is never older than an existing one, so a key that may hold the lock may
  * do so until it is deleted.

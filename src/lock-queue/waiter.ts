@@ -1,5 +1,5 @@
 /**
- * The lock engine (docs/internals/decisions/0052). Every lock and election takes four steps:
+ * The lock engine (docs/internals/design/locks.md#lock-engine). Every lock and election takes four steps:
  *
  * 1. **Enqueue**: one write puts a key into the queue of each name. Its revision is the fencing token.
  * 2. **Wait** until each key may hold its lock.

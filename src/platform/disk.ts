@@ -61,7 +61,10 @@ export interface Database {
   /** For a batch that is built in slices. LevelDB frees its memory only after a garbage collection. */
   writer(): DatabaseWriter;
   getSync(key: Uint8Array): Uint8Array | undefined;
-  /** Sees no later write. Do not call it while a write is in flight: LevelDB could corrupt that write (decision 80). */
+  /**
+   * Sees no later write. Do not call it while a write is in flight: LevelDB could corrupt that write
+   * (docs/internals/design/storage.md#leveldb-snapshots).
+   */
   iterate(range: RangeOptions): DatabaseIterator;
   /** Like `iterate`, for any number of readers. It keeps its tables on the disk until it is closed. */
   snapshot(): DatabaseSnapshot;

@@ -1,6 +1,7 @@
 /**
- * Each size that can take much of a small pod, derived from the memory limit and the volume (decision 65). It is pure.
- * Limits that decide what a log entry does are not here: they must be the same on all members.
+ * Each size that can take much of a small pod, derived from the memory limit and the volume
+ * (docs/internals/design/memory.md#quotas). It is pure. Limits that decide what a log entry does are not here: they
+ * must be the same on all members.
  */
 import { badConfig } from "../base/errors.ts";
 import type { Resources } from "./world.ts";

@@ -8,7 +8,7 @@ import type { ObserveRequest, WatchRequest, WireWatchResponse } from "./watch.ts
 
 /**
  * Identifies a client's write for deduplication. A write that is sent twice with the same id is applied once (thesis
- * 6.3; design section 7).
+ * 6.3; docs/internals/spec/member.md#exactly-once-writes).
  */
 export interface OperationId {
   /** The client's id, from the response to a `register` request. */
@@ -59,7 +59,7 @@ export interface WatchStreamOptions {
   readonly asEtcd?: boolean | undefined;
   /**
    * Watchers without `progressNotify` get a progress notification if automatic compaction would otherwise pass the
-   * revision at which their client resumes (docs/internals/decisions/0034).
+   * revision at which their client resumes (docs/internals/design/memory.md#etcds-watches).
    */
   readonly unrequestedProgress?: boolean | undefined;
   /** The flow control window: how many bytes the server may send before the client has consumed them. */

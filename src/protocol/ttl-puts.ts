@@ -1,4 +1,7 @@
-/** Puts with a `ttl`, each of which grants the lease of its key (decision 45). Clients and members share this. */
+/**
+ * Puts with a `ttl`, each of which grants the lease of its key (docs/internals/design/locks.md#puts-with-a-ttl).
+ * Clients and members share this.
+ */
 import { crc32 } from "../base/crc32.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import type { PutRequest, Request, RequestOp, TxnRequest } from "./requests.ts";

@@ -1,6 +1,6 @@
 /**
- * The leader's two adaptive delays (decisions 21 and 23). Each waits briefly for more work, to save messages or fsyncs.
- * They decide only when the driver proposes and sends. No guarantee rests on them.
+ * The leader's two adaptive delays (docs/internals/design/replication.md#batching). Each waits briefly for more work,
+ * to save messages or fsyncs. They decide only when the driver proposes and sends. No guarantee rests on them.
  */
 import type { Clock, Timer } from "../platform/clock.ts";
 

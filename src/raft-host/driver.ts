@@ -1,7 +1,8 @@
 /**
- * The Raft driver, with group commit. Connects the Raft core to the disk, the network and the clock (design section 4).
- * The message loop handles each `Ready` at once. The disk loop writes one `PersistBatch` at a time. An example: n1
- * leads a cluster of three, a write to its disk takes 1.2 ms, and the last entry is 3.
+ * The Raft driver, with group commit. Connects the Raft core to the disk, the network and the clock
+ * (docs/internals/spec/member.md#loops). The message loop handles each `Ready` at once. The disk loop writes one
+ * `PersistBatch` at a time. An example: n1 leads a cluster of three, a write to its disk takes 1.2 ms, and the last
+ * entry is 3.
  *
  *     ms       0.0              0.3           0.6           1.2                            1.8          2.4
  *     callers  put A            put B, put C                A returns                                   B, C return
@@ -18,8 +19,8 @@
  * acknowledgements sent, and entries applied. `checkSend` and `checkApply` assert this against the WAL itself, because
  * the core knows only what the driver has told it.
  *
- * The driver sleeps until the core has something to do (decision 59). It wakes sooner to check the deadlines of callers,
- * and at each tick while a leader waits for its disk.
+ * The driver sleeps until the core has something to do (docs/internals/design/replication.md#idle-members). It wakes
+ * sooner to check the deadlines of callers, and at each tick while a leader waits for its disk.
  */
 import { fail } from "../base/assert.ts";
 import { measure } from "../base/binary.ts";
@@ -237,7 +238,7 @@ export class Driver {
   /**
    * If the peer was the leader, this member forgets it and campaigns after a few ticks, because the leader may be gone.
    * The delay depends on the member's id, so that members do not campaign at the same time. If the leader is healthy,
-   * pre-vote keeps this harmless (thesis 9.6; design section 4).
+   * pre-vote keeps this harmless (thesis 9.6; docs/internals/spec/member.md#loops).
    */
   peerDown(peer: MemberId): void {
     if (this.#stopped) return;
@@ -591,7 +592,10 @@ export class Driver {
     log.warn({ ms: writeMs }, "slow WAL fsync: longer than the election timeout");
   }
 
-  /** Reports a write that stalls. A leader whose disk hangs or limps transfers its leadership (design section 4). */
+  /**
+   * Reports a write that stalls. A leader whose disk hangs or limps transfers its leadership
+   * (docs/internals/spec/member.md#loops).
+   */
   #checkSlowDisk(now: number): void {
     const { raft, log } = this.#options;
     const writingMs = this.#writingMs(now);

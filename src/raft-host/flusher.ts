@@ -1,6 +1,7 @@
 /**
  * Flushes and log compaction. Decides when to flush the state to disk, and how far to compact the Raft log afterwards.
- * An entry is compacted only when the flushed state includes it (thesis 5.1; design section 5, raft-notes K1 to K3).
+ * An entry is compacted only when the flushed state includes it (thesis 5.1; docs/internals/spec/member.md#storage,
+ * raft-notes K1 to K3).
  */
 import { fail } from "../base/assert.ts";
 import { type LogIndex, logIndex, type MemberId, type Term } from "../base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * Finds the members that *limp*: they respond, but persist entries much later than a quorum without them (decision 81).
- * It is pure. A leader has one detector for each term, which also watches the leader itself.
+ * Finds the members that *limp*: they respond, but persist entries much later than a quorum without them
+ * (docs/internals/design/replication.md#gray-failures). It is pure. A leader has one detector for each term, which also
+ * watches the leader itself.
  *
  * The detector follows one entry at a time for each member. The result is a sample, which is slow or not. Slow samples
  * raise the member's score, and the others lower it.

@@ -1,4 +1,7 @@
-/** Decides when a leader transfers its leadership because its disk is slow (decision 81). It is pure, and lives for one term. */
+/**
+ * Decides when a leader transfers its leadership because its disk is slow
+ * (docs/internals/design/replication.md#gray-failures). It is pure, and lives for one term.
+ */
 import type { MemberId } from "../base/ids.ts";
 import type { LimpDetector } from "./limp-detector.ts";
 

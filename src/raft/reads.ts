@@ -34,9 +34,10 @@ function canConfirmAlone(core: CoreState): boolean {
 }
 
 /**
- * Whether a read that `sender` has forwarded needs no heartbeat round (R11; docs/internals/decisions/0091). The sender
- * followed this leader after the read began, which is all that its heartbeat response would prove. The request proves
- * nothing about other reads, because they may have begun after it was sent.
+ * Whether a read that `sender` has forwarded needs no heartbeat round (R11;
+ * docs/internals/spec/raft-notes.md#9-linearizable-reads). The sender followed this leader after the read began, which
+ * is all that its heartbeat response would prove. The request proves nothing about other reads, because they may have
+ * begun after it was sent.
  */
 function isConfirmedBySender(core: CoreState, sender: MemberId): boolean {
   const isChanging = isJoint(core.conf) || core.applied < core.pendingConfIndex;

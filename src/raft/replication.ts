@@ -269,7 +269,7 @@ function sendHeartbeat(core: CoreState, peer: Progress): void {
 /**
  * Sends the heartbeats of a read round to just enough members for a quorum. Prefers members that acknowledged the
  * latest rounds, have the longest logs, and respond soonest. If one of them fails, the next tick broadcasts to all
- * (docs/internals/decisions/0014).
+ * (docs/internals/design/replication.md#reads).
  *
  * A member that forwarded a read gets a heartbeat too, because it needs the commit index to serve the read.
  */

@@ -1,6 +1,6 @@
 /**
  * What a replica does while it knows no cluster, as pure functions. "Nobody responds" is never a reason to bootstrap,
- * because a first start and a network partition look the same (docs/internals/decisions/0047).
+ * because a first start and a network partition look the same (docs/internals/design/replicas.md#bootstrap).
  */
 
 import type { ClusterIdentity, Report } from "../autopilot/report.ts";

@@ -1,6 +1,7 @@
 /**
- * Whether a member that has won a pre-vote may stand for election, as a pure function (docs/internals/decisions/0070).
- * Restored or copied directories elect nobody. So they acknowledge nothing, and their log never parts from the real one.
+ * Whether a member that has won a pre-vote may stand for election, as a pure function
+ * (docs/internals/design/backups.md#restored-disks). Restored or copied directories elect nobody. So they acknowledge
+ * nothing, and their log never parts from the real one.
  */
 import type { Contents } from "../backup/catalog.ts";
 import type { Committed } from "../backup/chain.ts";

@@ -245,7 +245,10 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
   return { kind: "members", members: members.list() };
 }
 
-/** Ends the leases from before a recovery, and starts the lock delay (decision 61). */
+/**
+ * Ends the leases from before a recovery, and starts the lock delay
+ * (docs/internals/design/backups.md#after-a-recovery).
+ */
 function* recoverLeases(context: ApplyContext, recovery: FoundRecovery, term: Term, budget: Budget): Slices<void> {
   const { store, lessor } = context;
   const { delaysByTtl = false, liveLeases = [] } = recovery;

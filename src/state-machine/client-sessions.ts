@@ -1,7 +1,7 @@
 /**
- * Client sessions deduplicate writes: a write is applied once, even if the client retries it (thesis 6.3; design
- * section 7). A client gives each write a sequence number. Its session caches the result of each write until the client
- * has acknowledged the result. A retry gets the cached result.
+ * Client sessions deduplicate writes: a write is applied once, even if the client retries it (thesis 6.3;
+ * docs/internals/spec/member.md#exactly-once-writes). A client gives each write a sequence number. Its session caches
+ * the result of each write until the client has acknowledged the result. A retry gets the cached result.
  *
  *    sequence   1 2 3 4 | 5 6 7 8 ...        lowest = 5: the writes below are acknowledged, and rejected if retried
  *                       ^ lowest

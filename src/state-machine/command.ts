@@ -75,7 +75,10 @@ interface Commands extends MembershipCommands, UsersCommands {
   /** The remaining TTLs of leases. In an entry of another term, the command is a no-op. */
   leaseCheckpoint: {
     term: Term;
-    /** Advances the lease clock to this time first, which shortens all earlier checkpoints (decision 75). It never goes back. */
+    /**
+     * Advances the lease clock to this time first, which shortens all earlier checkpoints
+     * (docs/internals/design/locks.md#lease-clock). It never goes back.
+     */
     clock: number;
     /**
      * A remaining TTL of 0 removes the checkpoint. Leases that were revoked meanwhile are skipped. The last one may be a
@@ -259,8 +262,8 @@ export interface Envelope {
   /** The proposer's id for the call. */
   readonly ref: number;
   /**
-   * 0: the write has no sequence number, so it is not deduplicated and may be applied more than once (design section
-   * 7).
+   * 0: the write has no sequence number, so it is not deduplicated and may be applied more than once
+   * (docs/internals/spec/member.md#exactly-once-writes).
    */
   readonly clientId: number;
   readonly sequence: number;

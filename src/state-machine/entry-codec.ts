@@ -1,7 +1,7 @@
 /**
  * The encoding of a log entry: one envelope, or a group of envelopes that were proposed in one batch
- * (docs/internals/decisions/0019). An envelope has a short header, and then the request as the client encoded it.
- * Integers are big endian.
+ * (docs/internals/design/replication.md#batching). An envelope has a short header, and then the request as the client
+ * encoded it. Integers are big endian.
  *
  *    envelope   `ONE`: 1 byte | flags: 1 byte | proposer: 8 bytes | incarnation: 8 bytes | ref: 8 bytes
  *               | if `HAS_CLIENT`: client id: 8 bytes | sequence: 8 bytes | lowest unacknowledged: 8 bytes

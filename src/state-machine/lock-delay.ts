@@ -1,7 +1,7 @@
 /**
  * After a recovery or a restore, the holder of a lost lock may be at work for one more TTL. Its rivals usually have the
- * same TTL, so each waits for its own (decision 61). The timers are leases without keys, because these survive restarts
- * and leader changes.
+ * same TTL, so each waits for its own (docs/internals/design/backups.md#after-a-recovery). The timers are leases
+ * without keys, because these survive restarts and leader changes.
  */
 import { type LeaseId, leaseId } from "../base/ids.ts";
 import type { KeyIndex } from "../kv/key-index.ts";

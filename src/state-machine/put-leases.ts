@@ -1,4 +1,4 @@
-/** The leases that the puts of one command use, grant and revoke (decision 45). */
+/** The leases that the puts of one command use, grant and revoke (docs/internals/design/locks.md#puts-with-a-ttl). */
 import { StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import type { Store } from "../kv/store.ts";

@@ -1,6 +1,6 @@
 /**
  * Blocks of revisions: consecutive revisions of keys are stored together in one LevelDB record, a *block*
- * (docs/internals/decisions/0022). Each LevelDB record costs time, and its length hardly matters.
+ * (docs/internals/design/storage.md#blocks). Each LevelDB record costs time, and its length hardly matters.
  *
  *    block  key    the key of its first revision | `BY_MAIN` or `BY_SUB`, perhaps plus `HAS_POINTERS`: 1 byte
  *           value  checksum: 4 bytes | for each revision, its length: 4 bytes | payload

@@ -1,4 +1,7 @@
-/** Waits out a descriptor shortage: the application may use all file descriptors for a while (decision 82). */
+/**
+ * Waits out a descriptor shortage: the application may use all file descriptors for a while
+ * (docs/internals/design/storage.md#descriptor-shortage).
+ */
 import type { Clock } from "../platform/clock.ts";
 import { isDescriptorShortage } from "../platform/disk.ts";
 import { type Logger, silent } from "../platform/log.ts";

@@ -45,7 +45,7 @@ export interface WalRecord {
   readonly rebasedFrom?: LogIndex | undefined;
   /**
    * Members that are known to have data. If one of them starts without data, it is not new: it has lost its data
-   * (design section 6).
+   * (docs/internals/spec/member.md#identity).
    */
   readonly seenMembers: readonly MemberId[];
   readonly entries: readonly Entry[];

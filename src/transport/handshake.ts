@@ -1,7 +1,7 @@
 /**
- * The peer handshake: mutual authentication of two members by challenge and response (section 6 of
- * docs/internals/spec/design.md, raft-notes G3). The dialling side proves first that it knows the secret. So an
- * unauthenticated caller gets nothing from which to guess the secret:
+ * The peer handshake: mutual authentication of two members by challenge and response
+ * (docs/internals/spec/member.md#identity, raft-notes G3). The dialling side proves first that it knows the secret. So
+ * an unauthenticated caller gets nothing from which to guess the secret:
  *
  *   dialling                                              accepting
  *   open      version, ids, incarnation, nonce       ->

@@ -1,7 +1,7 @@
 /**
  * The client protocol on a peer port. A process that has the cluster secret, or a peer certificate, needs no client
  * port: it passes the peer handshake, and then speaks as a client on the same connection
- * (docs/internals/decisions/0048).
+ * (docs/internals/design/replicas.md#routing).
  */
 import { onceAborted } from "../base/abort.ts";
 import { encodeUtf8 } from "../base/bytes.ts";

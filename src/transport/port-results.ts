@@ -1,6 +1,7 @@
 /**
- * The results of reads on the port to a member's thread (decision 69). A port queues without limit. So the key-values of
- * a result cross it in parts, within a window, and are encoded only then. The response follows without them.
+ * The results of reads on the port to a member's thread (docs/internals/design/memory.md#large-reads). A port queues
+ * without limit. So the key-values of a result cross it in parts, within a window, and are encoded only then. The
+ * response follows without them.
  */
 import { decodeKeyValues, encodedSizeOf, encodeKeyValues, recordsOf } from "../protocol/fast-path.ts";
 import type { KeyValue } from "../protocol/key-value.ts";

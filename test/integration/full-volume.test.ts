@@ -1,5 +1,5 @@
 /**
- * A member with a real LevelDB on a real volume that is nearly full (decision 80).
+ * A member with a real LevelDB on a real volume that is nearly full (docs/internals/design/memory.md#pinned-space).
  *
  * @module-tag slow
  */

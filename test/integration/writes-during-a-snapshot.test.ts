@@ -1,5 +1,6 @@
 /**
- * A whole member whose records are overwritten and deleted while a snapshot is read (decision 80).
+ * A whole member whose records are overwritten and deleted while a snapshot is read
+ * (docs/internals/design/storage.md#leveldb-snapshots).
  *
  * @module-tag slow
  */

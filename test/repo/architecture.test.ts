@@ -58,7 +58,7 @@ const BORDERS: readonly { readonly from: RegExp; readonly to: RegExp; readonly b
   },
 ];
 
-/** The features around the store (decision 31). Everything else in `src` is the store. */
+/** The features around the store (docs/internals/design/code.md#layers). Everything else in `src` is the store. */
 const isFeature = (file: string): boolean =>
   /^src\/(.*\b(etcd|ui)[/.]|(health|server\/metrics|concurrency|lock-queue|cli|testing)\/|server\/services\/locks)/.test(
     file,

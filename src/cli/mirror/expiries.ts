@@ -1,6 +1,7 @@
 /**
  * When the mirror's copies of keys with a lease expire. A watch shows no keep-alives. So each copy outlives the lease that
- * the source has last reported by a few seconds, and in that time the mirror asks again (decision 64).
+ * the source has last reported by a few seconds, and in that time the mirror asks again
+ * (docs/internals/design/code.md#mirror).
  */
 import { toByteString, unshared } from "../../base/bytes.ts";
 import { type LeaseId, NO_LEASE } from "../../base/ids.ts";

@@ -1,6 +1,7 @@
 /**
  * Mirroring from a source cluster to a destination: first writes every key that differs, and then replicates each
- * change. It leaves out the keys of locks and elections, because their holders know only one cluster (decision 64).
+ * change. It leaves out the keys of locks and elections, because their holders know only one cluster
+ * (docs/internals/design/code.md#mirror).
  */
 import { setTimeout as delay, setImmediate as nextTurn } from "node:timers/promises";
 import { decodeUtf8, equalBytes, unshared } from "../../base/bytes.ts";

@@ -1,6 +1,6 @@
 /**
  * The clock of clients. Node.js's monotonic clock and its timers pause while the machine is suspended, but leases
- * keep expiring. So this clock counts that time too (docs/internals/decisions/0071).
+ * keep expiring. So this clock counts that time too (docs/internals/design/locks.md#suspends).
  */
 import { uptime } from "node:os";
 import type { Timer } from "../clock.ts";

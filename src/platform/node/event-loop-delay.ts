@@ -1,7 +1,8 @@
 /**
- * Measures the delay of the event loop, without keeping an idle process awake (decision 59). A busy or stalling loop is
- * sampled by how late a short timer fires, as `monitorEventLoopDelay` does. A quiet loop has only a long timer, which
- * shows pauses of the process. Its stalls show in the length of each iteration that runs anyway.
+ * Measures the delay of the event loop, without keeping an idle process awake
+ * (docs/internals/design/replication.md#idle-members). A busy or stalling loop is sampled by how late a short timer
+ * fires, as `monitorEventLoopDelay` does. A quiet loop has only a long timer, which shows pauses of the process. Its
+ * stalls show in the length of each iteration that runs anyway.
  */
 import { performance } from "node:perf_hooks";
 import { clearImmediate, clearTimeout, now, setImmediate, setTimeout } from "./real-time.ts";

@@ -1,6 +1,7 @@
 /**
- * The hello that members exchange in the handshake (design section 6). A member that comes back without data may have
- * lost a vote. So every member records which others it has seen with data, and sends their ids in the handshake.
+ * The hello that members exchange in the handshake (docs/internals/spec/member.md#identity). A member that comes back
+ * without data may have lost a vote. So every member records which others it has seen with data, and sends their ids in
+ * the handshake.
  */
 import { readCounter, viewOf } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
@@ -14,7 +15,10 @@ export interface Hello {
   readonly holdsData: boolean;
   /** Members that the sender has seen with data. It leaves out removed ones whose connections it rejects. */
   readonly seenMembers: readonly MemberId[];
-  /** The id from the log (docs/internals/decisions/0030). `NO_CLUSTER` until the sender has applied the log's first entry. */
+  /**
+   * The id from the log (docs/internals/design/replication.md#cluster-id). `NO_CLUSTER` until the sender has applied
+   * the log's first entry.
+   */
   readonly clusterId: ClusterId;
 }
 

@@ -1,4 +1,7 @@
-/** Bootstrap: the identity of a member, and the initial state of a member without data (design section 6). */
+/**
+ * Bootstrap: the identity of a member, and the initial state of a member without data
+ * (docs/internals/spec/member.md#identity).
+ */
 
 import { InvariantError } from "../../base/assert.ts";
 import { encodeUtf8, viewOf } from "../../base/bytes.ts";
@@ -59,7 +62,7 @@ export function randomId(random: Random): bigint {
 /**
  * In a static cluster, the id of a member is derived from the cluster token and the member's name. The `clusterId`, by
  * which the members recognise each other, is derived from the cluster token and the ids of all members. Clients know
- * the cluster by another id, which comes from the log (docs/internals/decisions/0030).
+ * the cluster by another id, which comes from the log (docs/internals/design/replication.md#cluster-id).
  *
  * A cluster that bootstraps with one member has a random `clusterId`. If members were added later and the first one
  * loses its data, it has no peer to check with, and bootstraps a new cluster. The other members must not mistake it for

@@ -1,6 +1,7 @@
 /**
- * The leases that go on when a running cluster goes back (decision 61). A lock may be one key on a lease, and its holder
- * may ignore a failed keep-alive. So such a key must neither vanish nor expire while its holder runs.
+ * The leases that go on when a running cluster goes back (docs/internals/design/backups.md#after-a-recovery). A lock
+ * may be one key on a lease, and its holder may ignore a failed keep-alive. So such a key must neither vanish nor
+ * expire while its holder runs.
  */
 import type { Lease } from "../../lease/lease.ts";
 import type { Clock } from "../../platform/clock.ts";

@@ -1,5 +1,5 @@
 /**
- * How a member begins a generation (docs/internals/decisions/0053 and 0056). The log of a generation begins with the
+ * How a member begins a generation (docs/internals/design/backups.md). The log of a generation begins with the
  * command `clusterFound`, which makes the founder the only member. There are three ways to get the data before that entry:
  *
  * - `restartInPlace`: the member keeps the sealed state on its own disk.
@@ -247,7 +247,8 @@ function confOf({ member }: FoundCommand): ConfState {
 
 /**
  * An entry that the founder writes before it starts: by default, the first one. Clients such as Patroni reject a member whose term is below one that they have seen.
- * A recovery may not know the last elections. So its term is its revision, which rises far faster than terms do (decision 61).
+ * A recovery may not know the last elections. So its term is its revision, which rises far faster than terms do
+ * (docs/internals/design/backups.md#after-a-recovery).
  */
 export function entryAfter(before: EntryId, found: FoundCommand, command: Command = found): Entry {
   const data = encodeEnvelope({

@@ -1,4 +1,7 @@
-/** Builds the state that a chain of backups gives: it loads the snapshot, and applies the log (docs/internals/decisions/0057). */
+/**
+ * Builds the state that a chain of backups gives: it loads the snapshot, and applies the log
+ * (docs/internals/design/backups.md#log-shipping).
+ */
 
 import type { ChainContent } from "../../backup/catalog.ts";
 import type { LoggedEntry } from "../../backup/log-object.ts";

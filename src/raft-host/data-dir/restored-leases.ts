@@ -1,4 +1,7 @@
-/** The leases of a restored cluster. With a bump, writes may be lost, so locks are treated as after a recovery (decision 61). */
+/**
+ * The leases of a restored cluster. With a bump, writes may be lost, so locks are treated as after a recovery
+ * (docs/internals/design/backups.md#after-a-recovery).
+ */
 import { NO_LEASE } from "../../base/ids.ts";
 import { KeyIndex } from "../../kv/key-index.ts";
 import { type LeaseRecord, NO_CHECKPOINT } from "../../lease/lease.ts";

@@ -1,7 +1,7 @@
 /**
  * Snapshot transfer: streams the last flushed state to a follower, over a dedicated connection (thesis 5.1). The
- * receiver acknowledges each chunk, builds the new state beside its old one, and switches with one WAL record (design
- * section 5). After a crash, the receiver has either the old state or the new one.
+ * receiver acknowledges each chunk, builds the new state beside its old one, and switches with one WAL record
+ * (docs/internals/spec/member.md#storage). After a crash, the receiver has either the old state or the new one.
  */
 
 import { exponentialBackoff } from "../../base/backoff.ts";

@@ -1,7 +1,8 @@
 /**
- * A checkpoint: a copy of the key index and of the state's inventory, up to some revision (docs/internals/decisions/0054).
- * A start loads it, and reads only the later revisions from the state. It is only a cache. It is valid as long as no
- * revision in it is dropped or rewritten, and the key space checksums of the state prove that at each start.
+ * A checkpoint: a copy of the key index and of the state's inventory, up to some revision
+ * (docs/internals/design/storage.md#checkpoint). A start loads it, and reads only the later revisions from the state.
+ * It is only a cache. It is valid as long as no revision in it is dropped or rewritten, and the key space checksums of
+ * the state prove that at each start.
  */
 import { fail } from "../../base/assert.ts";
 import { concatBytes, EMPTY, encodeUtf8, equalBytes } from "../../base/bytes.ts";

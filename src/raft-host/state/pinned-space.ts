@@ -1,13 +1,14 @@
 /**
  * Pinned space: while a snapshot or the scrub reads the state, the disk frees nothing. The quotas do not see that,
  * because each compaction lowers their counts. This file keeps such readers from filling the volume. It counts the dead
- * records (decision 65):
+ * records (docs/internals/design/memory.md#pinned-space):
  *
  *     dead bytes above the limit                  clients' snapshots and the scrub end, and no new reader is admitted
  *     and with the records above twice the limit  a follower's snapshot or the backup goes on, but writes are rejected
  *
  * Each reader also keeps the tables that LevelDB has rewritten, with their live records. No count shows these. So it
- * watches the volume's free space too, and acts if the readers keep more than is free (decision 80):
+ * watches the volume's free space too, and acts if the readers keep more than is free
+ * (docs/internals/design/memory.md#pinned-space):
  *
  *     less than twice the headroom    of several readers, the scrub or else the oldest client's snapshot ends
  *     less than the headroom          if several are left, and none of them can be ended, writes are rejected

@@ -1,6 +1,6 @@
 /**
  * When a replica may found the next generation of its cluster, and from which state, as pure functions
- * (docs/internals/decisions/0053 and 0056). Their input may be stale. So a founder must still win the generation's
+ * (docs/internals/design/backups.md). Their input may be stale. So a founder must still win the generation's
  * marker in the backup target.
  */
 

@@ -1,7 +1,7 @@
 /**
  * Founds a generation: prepares its first member, and then *claims* the generation, by trying to create its marker in
  * the backup target. The slow work comes first, so that a founder rarely dies after it has won
- * (docs/internals/decisions/0053 and 0056).
+ * (docs/internals/design/backups.md).
  */
 import {
   Catalog,

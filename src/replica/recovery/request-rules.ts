@@ -1,7 +1,7 @@
 /**
- * Which replica answers a request in the backup target, and when, as pure functions (docs/internals/decisions/0058).
- * No rule compares two clocks. The sender rewrites its request each second with its age, so a request that does not
- * change has expired.
+ * Which replica answers a request in the backup target, and when, as pure functions
+ * (docs/internals/design/backups.md#recovery). No rule compares two clocks. The sender rewrites its request each second
+ * with its age, so a request that does not change has expired.
  */
 import { mayVote } from "../../autopilot/decide.ts";
 import { hasOtherToken } from "../../backup/ownership.ts";

@@ -1,7 +1,7 @@
 /**
  * The corruption check. Acts when this member's state hash differs from that of a quorum
- * (docs/internals/decisions/0036). The member raises an alert, reports that it is not ready, and gives up leadership.
- * It stops only if the hash of its keys (`hashKv`) differs too.
+ * (docs/internals/design/replication.md#corruption-check). The member raises an alert, reports that it is not ready,
+ * and gives up leadership. It stops only if the hash of its keys (`hashKv`) differs too.
  */
 import { formatId, type MemberId } from "../../base/ids.ts";
 import { majority } from "../../base/majority.ts";

@@ -1,7 +1,7 @@
 /**
  * Decides whether a former leader still uploads its last writes. A leader that has lost its quorum has acknowledged
  * writes that are in no backup yet, and no successor may ever come. So it uploads them as *late objects*
- * (docs/internals/decisions/0057). It only adds log objects with committed entries.
+ * (docs/internals/design/backups.md#log-shipping). It only adds log objects with committed entries.
  */
 import type { Contents } from "../../backup/catalog.ts";
 import type { Marker } from "../../backup/names.ts";

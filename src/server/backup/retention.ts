@@ -1,6 +1,6 @@
 /**
  * Deletes backups from the target. No other file does. `src/backup/retention.ts` decides which have expired
- * (docs/internals/decisions/0057).
+ * (docs/internals/design/backups.md#log-shipping).
  */
 import { type Contents, uploadsOf } from "../../backup/catalog.ts";
 import { without } from "../../backup/chain.ts";

@@ -1,6 +1,6 @@
 /**
  * Tracks which objects in the backup target are known to be intact. It only reads the target
- * (docs/internals/decisions/0057).
+ * (docs/internals/design/backups.md#log-shipping).
  */
 import { type Contents, ignoreCorruption, uploadsOf } from "../../backup/catalog.ts";
 import { chainAt, chainTo, logBytesOf, restorable, without } from "../../backup/chain.ts";

@@ -45,7 +45,7 @@ export class EtcdListener {
 
   /**
    * Go's client waits for a connection as long as its call allows, but retries a rejected call only 100 times. So a replica
-   * that cannot serve keeps it waiting (decision 17).
+   * that cannot serve keeps it waiting (docs/internals/design/code.md#http2).
    */
   get grpcAdmission(): GrpcAdmission {
     if (!this.#service.isUnavailable) return "accept";

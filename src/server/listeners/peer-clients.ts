@@ -1,6 +1,7 @@
 /**
  * Clients on the peer port: the spares and learners of this cluster, which reach the voters without a client port. The
- * peer handshake has authenticated such a connection before it arrives here (docs/internals/decisions/0048).
+ * peer handshake has authenticated such a connection before it arrives here
+ * (docs/internals/design/replicas.md#routing).
  */
 import { ANONYMOUS, SYSTEM_USER } from "../../protocol/identity.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";

@@ -1,6 +1,7 @@
 /**
- * Early compaction: with the default retention, history yields to live data (decision 65). The members may have
- * different limits. So each one decides for itself, and asks the leader to compact.
+ * Early compaction: with the default retention, history yields to live data
+ * (docs/internals/design/memory.md#early-compaction). The members may have different limits. So each one decides for
+ * itself, and asks the leader to compact.
  */
 import { StoreError } from "../../base/errors.ts";
 import { revision, type Term } from "../../base/ids.ts";

@@ -1,7 +1,7 @@
 /**
- * Enforces the quotas of this member (etcd-semantics 7.4, decision 65). A write that lacks room waits if a compaction
- * can make room. Otherwise it is rejected, and raises a cluster-wide alarm. While the alarm is active, every member
- * rejects writes that need space. This member clears the alarm when it has space again.
+ * Enforces the quotas of this member (etcd-semantics 7.4, docs/internals/design/memory.md#quotas). A write that lacks
+ * room waits if a compaction can make room. Otherwise it is rejected, and raises a cluster-wide alarm. While the alarm
+ * is active, every member rejects writes that need space. This member clears the alarm when it has space again.
  */
 import { StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId } from "../../base/ids.ts";

@@ -1,4 +1,7 @@
-/** The three quotas of a member, and what counts against each. They use only the store's own counts (decision 65). */
+/**
+ * The three quotas of a member, and what counts against each. They use only the store's own counts
+ * (docs/internals/design/memory.md#quotas).
+ */
 import type { Size } from "../../kv/usage.ts";
 import { quotasOf } from "../../platform/limits.ts";
 import type { Resources } from "../../platform/world.ts";

@@ -1,4 +1,7 @@
-/** Holds the requests for a lock, until their lock delay after a recovery or a restore is over (decision 61). */
+/**
+ * Holds the requests for a lock, until their lock delay after a recovery or a restore is over
+ * (docs/internals/design/backups.md#after-a-recovery).
+ */
 import type { Waiter } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../../base/ids.ts";

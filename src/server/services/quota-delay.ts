@@ -1,6 +1,7 @@
 /**
- * Holds the writes that lack room only because of history, until a compaction has made room (decision 65). On a member
- * that may be catching up, it also holds them until the member knows that the store is really full.
+ * Holds the writes that lack room only because of history, until a compaction has made room
+ * (docs/internals/design/memory.md#early-compaction). On a member that may be catching up, it also holds them until the
+ * member knows that the store is really full.
  */
 import type { Waiter } from "../../base/deferred.ts";
 import { ruleOf } from "../../protocol/request-table.ts";

@@ -1,7 +1,8 @@
 /**
- * The memory budget of all reads in progress, whichever listener they come from (decision 69). The size of a result is
- * unknown until it is read. So a read just begins, and is charged as it grows. If it lacks room, it drops its result and
- * its pin, waits, and starts over. Any revision between the call and its response is linearizable.
+ * The memory budget of all reads in progress, whichever listener they come from
+ * (docs/internals/design/memory.md#large-reads). The size of a result is unknown until it is read. So a read just
+ * begins, and is charged as it grows. If it lacks room, it drops its result and its pin, waits, and starts over. Any
+ * revision between the call and its response is linearizable.
  */
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";

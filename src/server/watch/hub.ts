@@ -63,7 +63,10 @@ export interface WatchSink {
 export interface StreamOptions {
   /** Watchers without `progressNotify` get the progress notifications that they need to resume. */
   readonly unrequestedProgress?: boolean | undefined;
-  /** Watchers without `resumed` survive automatic compactions that dropped none of their changes (decision 65). */
+  /**
+   * Watchers without `resumed` survive automatic compactions that dropped none of their changes
+   * (docs/internals/design/memory.md#etcds-watches).
+   */
   readonly skipsAutomaticCompactions?: boolean | undefined;
 }
 

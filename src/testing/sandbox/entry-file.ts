@@ -1,6 +1,6 @@
 /**
- * Runs an application's entry file with fresh modules (docs/internals/decisions/0055). esbuild bundles it once, into the
- * body of a function. Each call of that function is a new start.
+ * Runs an application's entry file with fresh modules (docs/internals/design/code.md#simulator). esbuild bundles it
+ * once, into the body of a function. Each call of that function is a new start.
  */
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { createRequire, isBuiltin } from "node:module";

@@ -1,6 +1,7 @@
 /**
- * Runs Node's own HTTP servers and clients on the connections of a simulated machine (docs/internals/decisions/0055).
- * Each request has a connection of its own, because all machines would share the pools of the agents.
+ * Runs Node's own HTTP servers and clients on the connections of a simulated machine
+ * (docs/internals/design/code.md#simulator). Each request has a connection of its own, because all machines would share
+ * the pools of the agents.
  */
 import dns from "node:dns";
 import http from "node:http";

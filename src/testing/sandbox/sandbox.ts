@@ -1,5 +1,5 @@
 /**
- * Gives ordinary code the time and the randomness of a simulated machine (docs/internals/decisions/0050).
+ * Gives ordinary code the time and the randomness of a simulated machine (docs/internals/design/code.md#simulator).
  * `AsyncLocalStorage` says which machine is calling. Code that runs on no machine gets the real functions.
  */
 import { AsyncLocalStorage, AsyncResource, createHook } from "node:async_hooks";

@@ -1,4 +1,4 @@
-/** Jepsen-style tests for an application (docs/reference/simulation.md, docs/internals/decisions/0050 and 0055). */
+/** Jepsen-style tests for an application (docs/reference/simulation.md, docs/internals/design/code.md#simulator). */
 import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { check, count, flag, func, listOf, object, type Schema, schema, text } from "../../base/validate.ts";
 import { withOwnFiles } from "../sandbox/call-site.ts";

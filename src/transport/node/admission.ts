@@ -1,6 +1,6 @@
 /**
- * The admission policy of a port: which sockets may stay open (docs/internals/decisions/0040). All callers are treated
- * alike, whatever their address.
+ * The admission policy of a port: which sockets may stay open (docs/internals/design/code.md#admission). All callers
+ * are treated alike, whatever their address.
  *
  * - A port has a maximum number of sockets, and leaves file descriptors for storage.
  * - If callers must authenticate, only some sockets may be unauthenticated, and each of them only until a deadline.

@@ -1,4 +1,6 @@
-/** Keeps foreign web pages away from a member that a user's browser can reach (docs/internals/decisions/0027). */
+/**
+ * Keeps foreign web pages away from a member that a user's browser can reach (docs/internals/design/code.md#web-ui).
+ */
 import type { IncomingMessage } from "node:http";
 import type { HttpRequest } from "../http-exchange.ts";
 import type { ListenOptions } from "../network.ts";

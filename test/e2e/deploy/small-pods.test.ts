@@ -1,7 +1,7 @@
 /**
- * The store never takes its application down (decision 65). Three replicas run as processes in small pods. The memory limit
- * is imitated: the process reports it, V8 gets the sizes that Node.js chooses for it, and the test samples the memory.
- * The pods keep two cores busy, so beside other files they take several times as long.
+ * The store never takes its application down (docs/internals/design/memory.md#quotas). Three replicas run as processes
+ * in small pods. The memory limit is imitated: the process reports it, V8 gets the sizes that Node.js chooses for it,
+ * and the test samples the memory. The pods keep two cores busy, so beside other files they take several times as long.
  *
  * @module-tag alone
  */

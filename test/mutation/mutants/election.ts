@@ -1,4 +1,4 @@
-/** The rules by which a restarted member stands for election (decision 70). */
+/** The rules by which a restarted member stands for election (docs/internals/design/backups.md#restored-disks). */
 import { type Mutant, modelled, rollback } from "../mutant.ts";
 
 export const ELECTION_MUTANTS: readonly Mutant[] = [

@@ -1,4 +1,7 @@
-/** What clients see after a recovery: their old leases, and the lock delay (decision 61). */
+/**
+ * What clients see after a recovery: their old leases, and the lock delay
+ * (docs/internals/design/backups.md#after-a-recovery).
+ */
 import { describe, expect, test } from "vitest";
 import { concatBytes, decodeUtf8, EMPTY, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { type LeaseId, leaseId, revision } from "../../../src/base/ids.ts";

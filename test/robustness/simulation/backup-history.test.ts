@@ -1,6 +1,7 @@
 /**
- * A property test of the shipped log (decision 57): random histories, under faults of the members and of the target. Each
- * moment must restore to a state that the cluster has had, with the same hash and the same keys, and never to a later one.
+ * A property test of the shipped log (docs/internals/design/backups.md#log-shipping): random histories, under faults of
+ * the members and of the target. Each moment must restore to a state that the cluster has had, with the same hash and
+ * the same keys, and never to a later one.
  */
 import { expect, test } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";

@@ -1,4 +1,4 @@
-/** What a deploy and a stop upload, on virtual time (decision 57). */
+/** What a deploy and a stop upload, on virtual time (docs/internals/design/backups.md#log-shipping). */
 import { describe, expect, test } from "vitest";
 import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, partition, type Rig, started, THREE } from "../../support/replica-scenario.ts";

@@ -1,4 +1,4 @@
-/** `quorate recover --to`, on virtual time (decision 58). */
+/** `quorate recover --to`, on virtual time (docs/internals/design/backups.md#recovery). */
 import { describe, expect, test } from "vitest";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";

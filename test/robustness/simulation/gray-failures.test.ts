@@ -1,4 +1,7 @@
-/** Machines that are slow but alive, and deploys without handovers (decision 81). The mutants "gray-*" break these rules. */
+/**
+ * Machines that are slow but alive, and deploys without handovers (docs/internals/design/replication.md#gray-failures).
+ * The mutants "gray-*" break these rules.
+ */
 import { describe, expect, test } from "vitest";
 import { withLock } from "../../../src/concurrency/lock.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";

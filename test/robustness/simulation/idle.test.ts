@@ -1,4 +1,7 @@
-/** What an idle cluster does, and that it still notices what it must (decision 59). */
+/**
+ * What an idle cluster does, and that it still notices what it must
+ * (docs/internals/design/replication.md#idle-members).
+ */
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { AUTOPILOT_DEFAULTS } from "../../../src/autopilot/options.ts";
 import { MARKERS } from "../../../src/backup/names.ts";

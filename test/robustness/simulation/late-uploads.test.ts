@@ -1,4 +1,7 @@
-/** A leader that has lost its quorum uploads its last writes, and such a late object harms nobody (decision 57). */
+/**
+ * A leader that has lost its quorum uploads its last writes, and such a late object harms nobody
+ * (docs/internals/design/backups.md#log-shipping).
+ */
 import { describe, expect, test } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { chainAt, mergeable, restorable } from "../../../src/backup/chain.ts";

@@ -1,4 +1,7 @@
-/** What ran can be loaded: a load needs no more memory than the run, and leaves nothing behind (decision 65). */
+/**
+ * What ran can be loaded: a load needs no more memory than the run, and leaves nothing behind
+ * (docs/internals/design/memory.md#quotas).
+ */
 
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";

@@ -1,5 +1,5 @@
 /**
- * Long leases over two virtual days, with deploys, crashes and a recovery (decision 75).
+ * Long leases over two virtual days, with deploys, crashes and a recovery (docs/internals/design/locks.md#lease-clock).
  *
  * @module-tag nightly
  */

@@ -1,4 +1,7 @@
-/** What a client does while the quorum is lost for longer than a TTL, and afterwards (docs/internals/decisions/0086). */
+/**
+ * What a client does while the quorum is lost for longer than a TTL, and afterwards
+ * (docs/internals/design/locks.md#after-an-outage).
+ */
 import { once } from "node:events";
 import { describe, expect, test, vi } from "vitest";
 import { withLock } from "../../../src/index.ts";

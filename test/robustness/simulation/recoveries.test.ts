@@ -1,4 +1,7 @@
-/** Random sequences of all forms of recovery, with restarts and elections in between (decision 61). */
+/**
+ * Random sequences of all forms of recovery, with restarts and elections in between
+ * (docs/internals/design/backups.md#after-a-recovery).
+ */
 import { expect, test } from "vitest";
 import type { LeaseId } from "../../../src/base/ids.ts";
 import { randomInt } from "../../../src/base/prng.ts";

@@ -1,4 +1,7 @@
-/** `quorate recover` through the backup target, and against a live cluster, on virtual time (decision 58). */
+/**
+ * `quorate recover` through the backup target, and against a live cluster, on virtual time
+ * (docs/internals/design/backups.md#recovery).
+ */
 import { describe, expect, test } from "vitest";
 import { BACKUPS, MARKERS } from "../../../src/backup/names.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";

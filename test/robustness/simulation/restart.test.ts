@@ -1,4 +1,7 @@
-/** A start after a clean stop, the owner of a backup target, and the end of a shutdown, on virtual time (decision 56). */
+/**
+ * A start after a clean stop, the owner of a backup target, and the end of a shutdown, on virtual time
+ * (docs/internals/design/backups.md#restart-in-place).
+ */
 import { describe, expect, test } from "vitest";
 import { BACKUPS, MARKERS, nameOf, positionOf } from "../../../src/backup/names.ts";
 import { messageOf } from "../../../src/base/errors.ts";

@@ -1,4 +1,4 @@
-/** A stop while a function runs under a lock, on virtual time (docs/internals/decisions/0062). */
+/** A stop while a function runs under a lock, on virtual time (docs/internals/design/replicas.md#shutdown). */
 import { describe, expect, test } from "vitest";
 import { messageOf } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";

@@ -1,8 +1,8 @@
 /**
  * Random sequences of loads, crashes, deploys, slow readers of snapshots and network faults, on machines with small and unequal
- * memory limits and volumes (decision 65). Only live data can fill the store. A full store warns first, rejects writes, keeps
- * its processes alive, starts again on the same machines, and heals when keys are deleted. Under steady writes, each backup and
- * each join ends.
+ * memory limits and volumes (docs/internals/design/memory.md#quotas). Only live data can fill the store. A full store
+ * warns first, rejects writes, keeps its processes alive, starts again on the same machines, and heals when keys are
+ * deleted. Under steady writes, each backup and each join ends.
  */
 import { expect, test } from "vitest";
 import { BACKUPS } from "../../../src/backup/names.ts";

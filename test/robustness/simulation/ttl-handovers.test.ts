@@ -1,4 +1,4 @@
-/** What a planned handover and a crash add to a key with a `ttl` (decision 75). */
+/** What a planned handover and a crash add to a key with a `ttl` (docs/internals/design/locks.md#lease-clock). */
 import { describe, expect, test } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";

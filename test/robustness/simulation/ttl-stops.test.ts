@@ -1,4 +1,7 @@
-/** A stop of the cluster counts for keys with a `ttl`, and for nothing else (decision 75). */
+/**
+ * A stop of the cluster counts for keys with a `ttl`, and for nothing else
+ * (docs/internals/design/locks.md#lease-clock).
+ */
 import { describe, expect, test } from "vitest";
 import { randomInt } from "../../../src/base/prng.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";

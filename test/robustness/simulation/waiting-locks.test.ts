@@ -1,4 +1,4 @@
-/** The budget for the waiting lock calls of a process (decision 67). */
+/** The budget for the waiting lock calls of a process (docs/internals/design/memory.md#waiting-locks). */
 import { expect, onTestFinished, test } from "vitest";
 import { LOCK_CALL_BYTES, WaitingLocks } from "../../../src/client/waiting-locks.ts";
 import {

@@ -1,4 +1,7 @@
-/** Two histories that have parted before the newest snapshot, and what it costs to look for them (decision 70). */
+/**
+ * Two histories that have parted before the newest snapshot, and what it costs to look for them
+ * (docs/internals/design/backups.md#restored-disks).
+ */
 import { expect, test } from "vitest";
 import { Catalog } from "../../../src/backup/catalog.ts";
 import { OLD_OVERLAPS_MAX } from "../../../src/backup/chain.ts";

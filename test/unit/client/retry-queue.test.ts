@@ -1,4 +1,4 @@
-/** How a client retries while its members have no leader (docs/internals/decisions/0086). */
+/** How a client retries while its members have no leader (docs/internals/design/locks.md#after-an-outage). */
 import { expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";

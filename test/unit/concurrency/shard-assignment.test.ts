@@ -49,7 +49,10 @@ test("the registration, the hash and the owners never change", () => {
   });
 });
 
-/** Decision 85, with one sort of all pairs. A share counts in 840ths, which is exact for up to eight replicas. */
+/**
+ * docs/internals/spec/locks.md#shards, with one sort of all pairs. A share counts in 840ths, which is exact for up to
+ * eight replicas.
+ */
 function modelOf(replicas: readonly RegisteredReplica[]): Map<string, string> {
   const pairs = [...new Set(replicas.flatMap(({ shards }) => [...shards]))].flatMap((shard) => {
     const listing = replicas.filter(({ shards }) => shards.has(shard));

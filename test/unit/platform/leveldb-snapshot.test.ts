@@ -1,4 +1,7 @@
-/** What `withBriefSnapshot` assumes of the binding. If this fails after an update, read decision 80. */
+/**
+ * What `withBriefSnapshot` assumes of the binding. If this fails after an update, read
+ * docs/internals/design/storage.md#leveldb-snapshots.
+ */
 import { createRequire } from "node:module";
 import { ClassicLevel } from "classic-level";
 import { expect, onTestFinished, test, vi } from "vitest";

@@ -1,7 +1,7 @@
 /**
  * quorate parses LevelDB's logs, manifests and tables itself, and no release of the library guarantees their formats. It also relies on how
- * they use snapshots (decision 80). To update one of these packages, install the new version, run
- * `npx vitest run leveldb node-disk conformance`, and only then change `CHECKED`.
+ * they use snapshots (docs/internals/design/storage.md#leveldb-snapshots). To update one of these packages, install the
+ * new version, run `npx vitest run leveldb node-disk conformance`, and only then change `CHECKED`.
  */
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";

@@ -1,6 +1,6 @@
 /**
- * The tables that readers keep do not fill the volume (decision 80). The state is a real LevelDB. The volume is as much
- * larger than its files as a test says, and time passes only when a test looks.
+ * The tables that readers keep do not fill the volume (docs/internals/design/memory.md#pinned-space). The state is a
+ * real LevelDB. The volume is as much larger than its files as a test says, and time passes only when a test looks.
  */
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,7 @@
-/** A forwarded read is its sender's acknowledgement (R11, R12; decision 91). The oracle fails a test at a stale read. */
+/**
+ * A forwarded read is its sender's acknowledgement (R11, R12; docs/internals/spec/raft-notes.md#9-linearizable-reads).
+ * The oracle fails a test at a stale read.
+ */
 import { describe, expect, test } from "vitest";
 import type { Message } from "../../../src/raft/message.ts";
 import { runWithout } from "./chaos.ts";

@@ -1,5 +1,6 @@
 /**
- * With the default retention, only live data fills the store (decision 65). Complete members, in the simulator.
+ * With the default retention, only live data fills the store (docs/internals/design/memory.md#early-compaction).
+ * Complete members, in the simulator.
  * @module-tag slow
  */
 import { describe, expect, onTestFinished, test } from "vitest";

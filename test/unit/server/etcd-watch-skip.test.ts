@@ -1,6 +1,6 @@
 /**
- * A watch of an etcd client skips automatic compactions that dropped none of its events (decision 65). Complete members,
- * in the simulator.
+ * A watch of an etcd client skips automatic compactions that dropped none of its events
+ * (docs/internals/design/memory.md#etcds-watches). Complete members, in the simulator.
  * @module-tag slow
  */
 import fc from "fast-check";

@@ -1,5 +1,6 @@
 /**
- * No reader of the state makes its member run out of disk (decision 65). Complete members on small volumes, in the simulator.
+ * No reader of the state makes its member run out of disk (docs/internals/design/memory.md#pinned-space). Complete
+ * members on small volumes, in the simulator.
  * @module-tag slow
  */
 import { describe, expect, onTestFinished, test } from "vitest";

@@ -1,7 +1,7 @@
 /**
  * Corruption anywhere in a real data directory: one wrong byte, or a missing or truncated file. A restart either finds
  * everything that was acknowledged, or fails with a specific error, and fails again the next time. It never serves
- * wrong data (design section 5, B38, N14).
+ * wrong data (docs/internals/spec/member.md#storage, B38, N14).
  *
  * @module-tag slow
  */

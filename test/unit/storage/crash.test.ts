@@ -1,7 +1,8 @@
 /**
  * Crash consistency. The power fails, or the process is killed, between every two disk steps: while a member is
  * created, appends, flushes, compacts, receives and installs a snapshot, and restarts. The next startup must find every
- * acknowledged write. It must never fail, because nothing was corrupted (B12, B15, B36, B37, design section 5).
+ * acknowledged write. It must never fail, because nothing was corrupted (B12, B15, B36, B37,
+ * docs/internals/spec/member.md#storage).
  *
  * @module-tag slow
  */

@@ -1,4 +1,7 @@
-/** Writes during each kind of long read of the state, on the real LevelDB (decision 80). */
+/**
+ * Writes during each kind of long read of the state, on the real LevelDB
+ * (docs/internals/design/storage.md#leveldb-snapshots).
+ */
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../src/platform/disk.ts";

@@ -1,7 +1,7 @@
 /**
  * Reads the records of a LevelDB database from its table files, for the scan at a start. The binding's iterator
- * allocates two buffers for each record, which was half of a start with many leases (docs/internals/decisions/0079).
- * The format is in LevelDB's doc/table_format.md.
+ * allocates two buffers for each record, which was half of a start with many leases
+ * (docs/internals/design/storage.md#table-scan). The format is in LevelDB's doc/table_format.md.
  *
  * Like that iterator, it does not verify the blocks. The open has done so, or the scrub will (leveldb/tables.ts).
  */

@@ -1,4 +1,7 @@
-/** A backup target in Azure Blob Storage. Its SDK is an optional peer dependency (docs/internals/decisions/0089). */
+/**
+ * A backup target in Azure Blob Storage. Its SDK is an optional peer dependency
+ * (docs/internals/design/backups.md#object-stores).
+ */
 import { randomUUID } from "node:crypto";
 import type { Readable } from "node:stream";
 import type * as Identity from "@azure/identity";

@@ -1,4 +1,4 @@
-/** A backup target in Google Cloud Storage, through its JSON API (docs/internals/decisions/0089). */
+/** A backup target in Google Cloud Storage, through its JSON API (docs/internals/design/backups.md#object-stores). */
 import { text } from "node:stream/consumers";
 import type { BackupTarget } from "../../backup-target.ts";
 import type { Clock } from "../../clock.ts";

@@ -1,4 +1,7 @@
-/** A backup target in an S3 bucket. The AWS SDK is an optional peer dependency (docs/internals/decisions/0053). */
+/**
+ * A backup target in an S3 bucket. The AWS SDK is an optional peer dependency
+ * (docs/internals/design/backups.md#object-stores).
+ */
 import { createHash, getFips } from "node:crypto";
 import type { Readable } from "node:stream";
 import type * as Sdk from "@aws-sdk/client-s3";

@@ -1,6 +1,6 @@
 /**
  * The values that a workload writes. In the history, each value is a short text. In the store, an eighth of the values
- * are much larger, to exercise the value log (docs/internals/decisions/0026).
+ * are much larger, to exercise the value log (docs/internals/design/storage.md#value-log).
  */
 import { decodeUtf8, encodeUtf8, equalBytes, get32, LARGE_VALUE, put32 } from "../../../../src/base/bytes.ts";
 import { crc32 } from "../../../../src/base/crc32.ts";

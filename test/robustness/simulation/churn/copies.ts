@@ -1,4 +1,7 @@
-/** A late fault of a churn run: copies of all disks start elsewhere with the same backup URL, as in a restore drill (decision 70). */
+/**
+ * A late fault of a churn run: copies of all disks start elsewhere with the same backup URL, as in a restore drill
+ * (docs/internals/design/backups.md#restored-disks).
+ */
 import { SimulatedReplicas } from "../../../support/simulated-replicas.ts";
 import type { Fleet } from "./fleet.ts";
 

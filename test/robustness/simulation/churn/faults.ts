@@ -32,7 +32,7 @@ const ROUGH = [
   "kill during a swap",
   "leave",
 ] as const;
-/** Gray failures (decision 81). */
+/** Gray failures (docs/internals/design/replication.md#gray-failures). */
 export const GRAY = ["limping disk", "throttled link", "deploy without handovers"] as const;
 /** These need discovery, or names that are not listed. */
 const WITH_DISCOVERY = [

@@ -1,4 +1,7 @@
-/** The last fault of a churn run: the platform restores the disks of all replicas to an earlier moment (decision 70). */
+/**
+ * The last fault of a churn run: the platform restores the disks of all replicas to an earlier moment
+ * (docs/internals/design/backups.md#restored-disks).
+ */
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import { ROLLED_BACK } from "../../../../src/state-machine/generation-errors.ts";
