@@ -8,7 +8,7 @@ import { pathToFileURL } from "node:url";
 import * as td from "typedoc";
 
 const pagesIn = (folder) => readdirSync(folder).flatMap((name) => (name.endsWith(".md") ? `${folder}/${name}` : []));
-const isRecord = (page) => !page.endsWith("/README.md");
+const isSubject = (page) => !page.endsWith("/README.md");
 /** The named pages first, then the other pages of the folder. */
 const ordered = (folder, first) => [...new Set([...first.map((name) => `${folder}/${name}.md`), ...pagesIn(folder)])];
 
@@ -32,7 +32,7 @@ const SECTIONS = [
   ["Reference", "docs/reference", [...ordered("docs/reference", ["api", "guarantees"]), "CHANGELOG.md", "SECURITY.md"]],
   ["Internals", "docs/internals", ["ARCHITECTURE.md", "CONTRIBUTING.md", ...ordered("docs/internals", ["tour"])]],
   // The section's page replaces the folder's README.md, which is the index in the repository.
-  ["Decision records", "docs/internals/decisions", pagesIn("docs/internals/decisions").filter(isRecord)],
+  ["Design", "docs/internals/design", pagesIn("docs/internals/design").filter(isSubject)],
 ];
 const ON_SITE = new Set(["README.md", ...SECTIONS.flatMap(([, folder, pages]) => [folder, ...pages])]);
 

@@ -9,7 +9,7 @@
  * - *lagging*: it has not caught up, and gets no snapshot. Its log may still grow (`laggingMs`).
  * - *stalled*: it is lagging, and its log has not grown for `swapAfterMs` (`isStalled`).
  * - *limping*: it responds, but keeps persisting entries much later than a quorum without it (`limp`,
- * docs/internals/design/replication.md#gray-failures).
+ *   docs/internals/design/replication.md#gray-failures).
  * - *unresponsive*: it has missed the heartbeats of the last 500 ms, even if its connection is open (`isUnresponsive`).
  * - *late*: it has called `close()`, and its time to wait for a successor is over (`isLate`).
  * - *lost*: a voter that is disconnected or unresponsive, and whose swap is due within a minute (`isLost`).

@@ -10,7 +10,7 @@ const read = (path: string): string => readFileSync(path, "utf8");
 const PAGES = [
   ...["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "SECURITY.md"],
   ...readdirSync("docs", { recursive: true, encoding: "utf8" })
-    .filter((name) => name.endsWith(".md") && !name.startsWith("internals/spec/"))
+    .filter((name) => name.endsWith(".md"))
     .map((name) => `docs/${name}`),
 ];
 const SOURCES = ["src", "deploy", "examples"]
@@ -63,8 +63,7 @@ describe("documents", () => {
   });
 
   test("every source that a page names exists", () => {
-    // A decision record may name the files of its time.
-    for (const page of PAGES.filter((name) => !name.includes("/decisions/"))) {
+    for (const page of PAGES) {
       for (const [, path] of read(page).matchAll(/`((?:src|test|scripts|bench)\/[\w./-]+)`/g)) {
         expect(existsSync(path!), `${page}: ${path}`).toBe(true);
       }
@@ -78,15 +77,11 @@ describe("documents", () => {
         expect(headingsOf(target), `${page}: ${path}#${heading}`).toContain(heading);
       }
     }
-    const decisions = readdirSync("docs/internals/decisions").map((name) => name.slice(0, 4));
     for (const file of SOURCES) {
-      const text = read(file);
-      for (const [link, page, heading] of text.matchAll(/\b(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)) {
+      for (const [link, page, heading] of read(file).matchAll(/\b(docs\/[\w/-]+\.md)(?:#([\w-]+))?/g)) {
         expect(existsSync(page!), `${file}: ${link}`).toBe(true);
         if (heading !== undefined) expect(headingsOf(page!), `${file}: ${link}`).toContain(heading);
       }
-      for (const [link, number] of text.matchAll(/\bdocs\/internals\/decisions\/(\d+)/g))
-        expect(decisions, `${file}: ${link}`).toContain(number);
     }
   });
 

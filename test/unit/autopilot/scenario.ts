@@ -16,7 +16,7 @@
  *
  * With a line such as `leader: target transfers`, the scenario asks for the executor's action instead. See `LEADER`.
  *
- * Write the expectation by hand, from the decision records. Nothing generates it, because that would also record a bug.
+ * Write the expectation by hand, from the design pages. Nothing generates it, because that would also record a bug.
  */
 import { type Action, isSealedOrDue, type LeaderState, nextAction } from "../../../src/autopilot/action.ts";
 import {

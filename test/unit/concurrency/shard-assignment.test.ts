@@ -50,8 +50,8 @@ test("the registration, the hash and the owners never change", () => {
 });
 
 /**
- * docs/internals/spec/locks.md#shards, with one sort of all pairs. A share counts in 840ths, which is exact for up to
- * eight replicas.
+ * The rules of docs/internals/spec/locks.md#shards, with one sort of all pairs. A share counts in 840ths, which is exact
+ * for up to eight replicas.
  */
 function modelOf(replicas: readonly RegisteredReplica[]): Map<string, string> {
   const pairs = [...new Set(replicas.flatMap(({ shards }) => [...shards]))].flatMap((shard) => {

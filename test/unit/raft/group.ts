@@ -1,6 +1,6 @@
 /**
  * A simulated Raft group. Each core has a minimal host: a disk that loses incomplete writes, a network that is a list,
- * and a state machine that is a hash. After every step the oracle checks all members (docs/raft-notes.md section 13,
+ * and a state machine that is a hash. After every step the oracle checks all members (raft-notes section 13,
  * O1-O9, O13). Nothing happens by itself: a test or the chaos driver advances each part.
  */
 import type { LogIndex, MemberId } from "../../../src/base/ids.ts";

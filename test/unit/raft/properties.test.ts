@@ -1,6 +1,6 @@
 /**
  * Property test over random sequences of moves. After each move, the oracle checks the safety properties on all cores
- * (O1-O9, O13 of docs/raft-notes.md). After the last move the faults stop, and the group must recover (O11). fast-check
+ * (O1-O9, O13 of raft-notes). After the last move the faults stop, and the group must recover (O11). fast-check
  * shrinks a failure to the fewest moves, and prints the seed and path that reproduce it.
  */
 
