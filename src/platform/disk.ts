@@ -3,8 +3,8 @@
  * test/unit/conformance/disk.ts tests both the Node.js and the in-memory implementation.
  *
  * A failed write rejects with `DISK_FULL` or `DISK_FAILED`. Any part of it may have reached the disk. Do not write to
- * that database again: LevelDB may acknowledge later writes, and lose them when it opens. The one exception is
- * `isDescriptorShortage`.
+ * that database again: LevelDB may acknowledge later writes, and lose them when it opens
+ * (findings/leveldb-loses-synced-writes-after-a-failed-write.sh). The one exception is `isDescriptorShortage`.
  */
 import { StoreError } from "../base/errors.ts";
 

@@ -430,8 +430,8 @@ class EtcdChannel implements ClientChannel {
 
   /**
    * The connection is draining: it accepts no new calls, but calls in flight may still get a response. Watches move to
-   * another connection. They have no deadline, and Node.js sends no pings on a closing connection, so a dead member
-   * would go unnoticed.
+   * another connection. They have no deadline, and Node.js sends no pings on a closing connection
+   * (findings/node-http2-session-sends-no-pings-after-goaway.sh). So a dead member would go unnoticed.
    */
   #drain(reason: string): void {
     const message = `quorate: the connection was lost: ${reason}`;

@@ -100,7 +100,8 @@ async function* rangeChunks(
     (await service.handle(part, { timeoutMs, signal }, identity)) as Response<RangeResult>;
   if (!isByKey) {
     // The next chunk would begin after the last key, which is not the highest key in this sort order. So there is only
-    // one chunk. (In this case, etcd duplicates some keys and omits others.)
+    // one chunk. In this case, etcd duplicates some keys and omits others
+    // (findings/etcd-stream-sorted-repeats-and-loses-keys.sh).
     const { header, result } = await read(request);
     const { kvs, more, count } = result;
     yield { header, kvs, more, count };

@@ -151,7 +151,10 @@ export class Http1Server {
     }
   }
 
-  /** Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1. */
+  /**
+   * Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1
+   * (findings/ws-refuses-requests-that-offer-http2.sh).
+   */
   #declineUpgrade({ method, url, rawHeaders }: IncomingMessage, socket: Socket, head: Buffer): void {
     let text = `${method} ${url} HTTP/1.1\r\n`;
     for (let i = 0; i < rawHeaders.length; i += 2) {

@@ -77,7 +77,8 @@ export function dialHttp2(url: string, { timeoutMs, signal, tls }: Http2DialOpti
     const timer = pauseAwareTimeout(clock, timeoutMs, () => failed(new Error(`no response within ${timeoutMs} ms`)));
     const forget = onceAborted(signal, () => failed(new Error("cancelled")));
     session.on("error", failed);
-    // If the server rejects the client's certificate, Node.js reports that only on the socket.
+    // If the server rejects the client's certificate, Node.js reports that only on the socket
+    // (findings/node-http2-session-does-not-tell-of-a-refused-certificate.sh).
     socket.on("error", failed);
     session.once("goaway", (code, _last, data) => failed(new Error(goAwayReason(code, data))));
     // Node.js reports no error if the server just closes the connection.

@@ -43,7 +43,10 @@ export class SocketListener implements Listener {
   readonly #rejections: RejectionLog;
   readonly #admission: Admission;
   readonly #origins: OriginPolicy;
-  /** A plain TCP server. On Bun, an HTTP server that listens itself would respond to TLS handshakes in plain text. */
+  /**
+   * A plain TCP server. On Bun, an HTTP server that listens itself would respond to TLS handshakes in plain text
+   * (findings/bun-http-server-answers-around-its-connection-listeners.sh).
+   */
   readonly #server: Server;
   readonly #http1: Http1Server;
   readonly #upgrader: WebSocketServer;
@@ -141,7 +144,8 @@ export class SocketListener implements Listener {
     acceptor.open(accepted.socket, {
       onSecure: (socket, rejection) => {
         this.#admission.secure(accepted, socket);
-        // Node.js leaves a socket open if its TLS fails after the handshake. But a rejected caller must still get its reason.
+        // Node.js leaves a socket open if its TLS fails after the handshake. But a rejected caller must still get its reason
+        // (findings/node-tls-reports-an-error-for-a-ca-with-the-same-name.sh).
         socket.on("error", () => rejection === undefined && socket.destroy());
         // Log it now, because the connection may end before the caller's first request.
         if (rejection !== undefined) this.#log(accepted, new StoreError("TLS_FAILED", { message: rejection }));

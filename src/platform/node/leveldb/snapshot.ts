@@ -12,7 +12,10 @@ export interface SeekableIterator extends DatabaseIterator {
 }
 
 export interface LevelIterator extends SeekableIterator {
-  /** Rejects if a read has skipped a table for lack of descriptors. It moves the iterator to the end. */
+  /**
+   * Rejects if a read has skipped a table for lack of descriptors. It moves the iterator to the end, because only there
+   * does LevelDB report that (findings/leveldb-iterator-skips-a-table-that-it-cannot-open.sh).
+   */
   requireNoSkips(): Promise<void>;
 }
 

@@ -111,6 +111,7 @@ function azureStore(container: Sdk.ContainerClient, containerName: string, prefi
 
     async get(key, resume, abortSignal) {
       const conditions = resume?.version === undefined ? {} : { ifMatch: resume.version };
+      // The caller resumes a broken download, because the SDK does not (findings/azure-download-does-not-resume.sh).
       const options = { abortSignal, conditions, maxRetryRequests: 0 };
       const found = await blob(key).download(resume?.offset, undefined, options).catch(ignoreMissingBlob);
       if (found === undefined) return undefined;

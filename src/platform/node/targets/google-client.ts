@@ -40,7 +40,8 @@ export function googleClient(endpoint: string, httpsAgent: Agent | undefined): G
     "google-auth-library",
     "Google Cloud Storage",
   );
-  // No request needs a project. Without one, the library would run `gcloud` to find it.
+  // No request needs a project. Without one, the library would run `gcloud` to find it
+  // (findings/google-auth-runs-gcloud-for-a-token.sh).
   const authWith = (...scopes: string[]): Library.GoogleAuth => new GoogleAuth({ scopes, projectId: "unused" });
   const [plain, impersonating] = [authWith(SCOPE), authWith(SCOPE, IAM_SCOPE)];
   // The library gives the same scopes to the identity that impersonates. Other tokens need no more than `SCOPE`.

@@ -8,7 +8,8 @@ import etcd3
 host, port = os.environ["ETCD_ENDPOINTS"].split(",")[0].rsplit(":", 1)
 user = os.environ["ETCD_USER"]
 client = etcd3.client(host=host, port=int(port), timeout=5, user=user, password=user)
-# It sends the token in two ways, and gRPC refuses this one without TLS.
+# It sends the token in two ways, and gRPC refuses this one without TLS
+# (findings/python-etcd3-with-a-user-cannot-call-without-tls.sh).
 client.call_credentials = None
 
 for line in sys.stdin:

@@ -16,7 +16,8 @@ user = os.environ.get("ETCD_USER")
 
 def connect():
     made = etcd3.client(host=host, port=int(port), timeout=30, user=user, password=user)
-    # It sends the token in two ways, and gRPC refuses this one without TLS.
+    # It sends the token in two ways, and gRPC refuses this one without TLS
+    # (findings/python-etcd3-with-a-user-cannot-call-without-tls.sh).
     made.call_credentials = made.watcher._credentials = None
     return made
 
