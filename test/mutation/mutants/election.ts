@@ -38,11 +38,11 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     { in: "verdictOf", find: "voter.isCurrent &&", replace: "" },
     "restored-voters",
   ),
-  modelled(
-    "election-running-cluster-needs-target",
+  rollback(
+    "running-cluster-needs-target",
     "a cluster with a running voter waits for the target",
     { in: "verdictOf", find: "&& !hasWitness;", replace: "&& true;" },
-    "restored-voters",
+    "is a witness",
   ),
   modelled(
     "election-copy-does-not-ask",
