@@ -1,7 +1,7 @@
 /** `quorate status`: a short, human-readable table of the members and their roles. */
 import { autopilotOf } from "../../health/autopilot.ts";
 import { displayUrlOf } from "../../transport/member-addresses.ts";
-import { EXIT, SilentExit } from "../exit.ts";
+import { EXIT, fail, SilentExit } from "../exit.ts";
 import { type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
 import { type MemberProbe, probeMembers } from "../member-probes.ts";
 import { autopilotText, backupText } from "../output/autopilot-text.ts";
@@ -12,7 +12,7 @@ export function registerStatus(program: QuorateCommand): void {
   program
     .subcommand("status", "list the members and spares with their addresses and roles")
     .examples("$ quorate status")
-    .addHelpText("after", "\nExits with code 1 if a member does not respond.")
+    .addHelpText("after", "\nExits with code 1 if a member does not respond, or the start of the cluster waits.")
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {
         await requireRunning(client, globals.endpoints, call);
@@ -34,6 +34,8 @@ export function registerStatus(program: QuorateCommand): void {
         );
         const table = aligned([["NAME", "ADDRESS", "STATE"], ...named, ...spares]);
         process.stdout.write(table + backupText(stats) + autopilotText(stats));
+        const [reason] = stats.flatMap(({ waitReason }) => waitReason ?? []);
+        if (reason !== undefined) fail("error", reason);
         if (!rows.some(([, , state]) => state === NO_RESPONSE)) return;
         await warnIfNoQuorum(client, call);
         throw new SilentExit(EXIT.error);

@@ -130,16 +130,22 @@ test("after a restore of the volume, the commands of the guide save its data, an
   expect(await (await openNode({ dir: join(root, "saved") })).client().getText("key")).toBe("old");
 });
 
-/** Runs a copy of the directory with the same backup URL, until that has uploaded a write. Returns its fencing token. */
+/**
+ * Runs a copy of the directory until that has uploaded a write, and returns its fencing token. The original sees the uploads
+ * only afterwards, as if it was cut off from the target. Otherwise the copy would be refused.
+ */
 async function drill(dir: string, url: string, revision: number): Promise<number> {
-  const isUploaded = (least: number) =>
-    expect.poll(async () => (await listBackups(url))[0]?.revision, { timeout: 60_000 }).toBeGreaterThanOrEqual(least);
-  await isUploaded(revision);
+  const isUploaded = (at: string, least: number) =>
+    expect.poll(async () => (await listBackups(at))[0]?.revision, { timeout: 60_000 }).toBeGreaterThanOrEqual(least);
+  await isUploaded(url, revision);
   cpSync(dir, `${dir}-copy`, { recursive: true });
-  const options = { dir: `${dir}-copy`, backup: { url, intervalMs: 50 }, autopilot: { closeTimeoutMs: 0 } };
-  await using copy = await Node.open({ ...options, log: silent });
+  const backup = { url: `${url}-copy`, intervalMs: 50 };
+  await using copy = await Node.open({ dir: `${dir}-copy`, backup, autopilot: { closeTimeoutMs: 0 }, log: silent });
   const token = await withLock(copy.client(), "lock", (lock) => lock.fencingToken);
-  await isUploaded((await copy.client().put("key", "copy")).header.revision);
+  await isUploaded(backup.url, (await copy.client().put("key", "copy")).header.revision);
+  await copy.close();
+  const target = url.slice("file:".length);
+  cpSync(join(`${target}-copy`, "backups"), join(target, "backups"), { recursive: true });
   return token;
 }
 
