@@ -424,6 +424,7 @@ describe("by default", () => {
       await rig.start(["a"]);
       await rig.ready(15_000);
     }
+    expect(grantedAt, "no run has got the lock").toBeDefined();
     expect(grantedAt).toBeGreaterThan(64_500);
   });
 
