@@ -104,7 +104,9 @@ describe("if LevelDB skips a log", () => {
     await write({ a: "new" });
     const log = await write({ b: "1" });
     await copyFile(join(root, obsolete), join(directory, obsolete));
-    await expect(openKeepingLogs(directory, () => openWithout(log))).rejects.toThrow("skipped a log");
+    await crashAfter(() => openWithout(log));
+    // A read would get the old value only until LevelDB's next compaction.
+    expect(await named(".kept")).toEqual([log.replace(".log", ".kept")]);
     expect(await read()).toEqual({ a: "new", b: "1" });
   });
 });
