@@ -47,7 +47,7 @@ export function registerRecover(program: QuorateCommand): void {
     .option("--lock-delay <duration>", "for how long no lock is granted afterwards (its TTL plus 5s)", parseDuration)
     .examples(
       "$ quorate recover s3://bucket/my-app",
-      "$ quorate recover s3://bucket/my-app --gone ws://10.0.0.8:7401,ws://10.0.0.9:7401",
+      "$ quorate recover s3://bucket/my-app --gone 10.0.0.8:7401,10.0.0.9:7401",
       "$ quorate recover s3://bucket/my-app --to 2026-12-28T09:30:00Z",
       "$ quorate recover ws://10.0.0.7:7401 --secret-file secret --dry-run",
       "$ quorate recover --data-dir data",
