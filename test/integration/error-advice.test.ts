@@ -77,7 +77,11 @@ function asNumber(value: unknown): number {
 const ORIGIN = "https://proxy.example";
 const LEASE = leaseId(7n);
 /** A member with another name. */
-const OTHER = { name: "other", clusterToken: "others", peers: [{ name: "other", peerUrl: "ws://127.0.0.1:1" }] };
+const OTHER = {
+  name: "other",
+  clusterToken: "others",
+  peers: [{ name: "other", peerUrl: `ws://127.0.0.1:${await freeBlock(1)}` }],
+};
 const ANY_KEY = Uint8Array.of(97);
 const FROM_A_TO_B = { type: "readwrite", key: ANY_KEY, rangeEnd: Uint8Array.of(98) } as const;
 const gets = (count: number) => Array.from({ length: count }, () => op.get("a"));
