@@ -150,7 +150,7 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGUSR2"]) {
     node.handover(); // gives the vote away, while the client keeps working
     setTimeout(() => server.closeAllConnections(), 15_000); // a silent connection would block the exit
     await new Promise((resolve) => server.close(resolve));
-    await node.close(); // releases the locks
+    await node.close(); // waits for the work under locks
     process.exit();
   });
 }
