@@ -112,8 +112,8 @@ export class Driver {
   #pumping = false;
   /** The disk loop is running. After a failed write this stays true, so that no other write follows. */
   #writing = false;
-  /** In the time of `#withoutPauses`. */
   #writeStartedAt = 0;
+  #writeStartedAtWithoutPauses = 0;
   #slowWriteReported = false;
   #lastWriteMs = 0;
   /** The last leader that has transferred its leadership to this member, and its term. */
@@ -439,7 +439,8 @@ export class Driver {
       const seenMembers = waiters.flatMap(({ id }) => (id === undefined ? [] : [id]));
       if (batch?.truncateFrom !== undefined)
         log.info({ from: batch.truncateFrom }, "truncated conflicting log entries");
-      this.#writeStartedAt = this.#withoutPauses(clock.now());
+      this.#writeStartedAt = clock.now();
+      this.#writeStartedAtWithoutPauses = this.#withoutPauses(this.#writeStartedAt);
       const stateNumber = batch?.install === undefined ? undefined : await this.#host.prepareInstall(batch.install);
       const hardState = wal.durableHardState;
       const record = batch ?? { hardState, truncateFrom: undefined, entries: [], install: undefined };
@@ -447,8 +448,9 @@ export class Driver {
       // No other member needs to have these entries. So their loss must stop the next start, and not pass unnoticed.
       if (raft.conf.voters.length === 1) await wal.tailWritten;
       if (this.#stopped) return;
-      this.#lastWriteMs = this.#writingMs(clock.now());
-      this.#reportIfSlow(this.#lastWriteMs);
+      const now = clock.now();
+      this.#lastWriteMs = now - this.#writeStartedAt;
+      this.#reportIfSlow(now);
       this.#slowWriteReported = false;
       this.#batchDelay.onWritten(this.#lastWriteMs);
       for (const waiter of waiters) waiter.done();
@@ -489,7 +491,7 @@ export class Driver {
   get #isLeaderWaitingForDisk(): boolean {
     if (!this.#writing || this.#leading === undefined) return false;
     const { raft, clock, tickMs } = this.#options;
-    const isSlow = Math.max(this.#lastWriteMs, this.#writingMs(clock.now())) >= tickMs;
+    const isSlow = Math.max(this.#lastWriteMs, clock.now() - this.#writeStartedAt) >= tickMs;
     return isSlow || this.#outbox.length > 0 || raft.holdsAppends;
   }
 
@@ -507,11 +509,6 @@ export class Driver {
   /** A time that stands still while the ticker is late. */
   #withoutPauses(now: number): number {
     return Math.min(now, this.#tickerLateAt) - this.#pausedMs;
-  }
-
-  /** The age of the write in flight, or 0. A pause does not count, because the disk may have completed the write long ago. */
-  #writingMs(now: number): number {
-    return this.#writing ? this.#withoutPauses(now) - this.#writeStartedAt : 0;
   }
 
   #onTimer(): void {
@@ -583,9 +580,13 @@ export class Driver {
     this.#leading = { detector, slowLeader };
   }
 
-  /** Reports each slow write once: while it is in flight, or else when it completes. */
-  #reportIfSlow(writeMs: number): void {
+  /**
+   * Reports each slow write once: while it is in flight, or else when it completes. A pause does not count, because the
+   * disk may have completed the write long before its end.
+   */
+  #reportIfSlow(now: number): void {
     const { electionTimeoutMs, log } = this.#options;
+    const writeMs = this.#withoutPauses(now) - this.#writeStartedAtWithoutPauses;
     if (writeMs < electionTimeoutMs || this.#slowWriteReported) return;
     this.#slowWriteReported = true;
     this.slowWrites += 1;
@@ -598,8 +599,9 @@ export class Driver {
    */
   #checkSlowDisk(now: number): void {
     const { raft, log } = this.#options;
-    const writingMs = this.#writingMs(now);
-    this.#reportIfSlow(writingMs);
+    if (this.#writing) this.#reportIfSlow(now);
+    // Pauses count here, so that a busy event loop hides no hung disk. The detector tells the two apart.
+    const writingMs = this.#writing ? now - this.#writeStartedAt : 0;
     if (this.#leading === undefined) return;
     const { detector, slowLeader } = this.#leading;
     const status = raft.status();
