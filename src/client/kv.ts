@@ -391,9 +391,10 @@ export function getResponse(header: ResponseHeader, { revision, kvs, more, count
   return { header, kind: "get", revision, kvs: storedKeyValues(kvs), more, count };
 }
 
+/** The channels to an embedded member convert a long result themselves, in slices. */
 export function storedKeyValues(kvs: readonly KeyValue[]): StoredKeyValue[] {
   const stored: StoredKeyValue[] = [];
-  for (const kv of kvs) stored.push(new StoredKeyValue(kv));
+  for (const kv of kvs) stored.push(kv instanceof StoredKeyValue ? kv : new StoredKeyValue(kv));
   return stored;
 }
 
@@ -412,5 +413,5 @@ export function putResponse({ header, result }: Response<PutResult>): PutRespons
 
 export function deleteResult(result: DeleteRangeResult): DeleteOpResult {
   const { revision, deleted } = result;
-  return { kind: "delete", revision, deleted, prevKvs: result.prevKvs.map((kv) => new StoredKeyValue(kv)) };
+  return { kind: "delete", revision, deleted, prevKvs: storedKeyValues(result.prevKvs) };
 }

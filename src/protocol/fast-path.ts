@@ -363,10 +363,10 @@ export function encodeKeyValues(
   return bytes.subarray(0, responses.end().length);
 }
 
-/** Appends copies of the key-values to `kvs`. */
-export function decodeKeyValues(source: Uint8Array, kvs: KeyValue[]): void {
+/** Calls `take` with a copy of each key-value. */
+export function decodeKeyValues(source: Uint8Array, take: (kv: KeyValue) => void): void {
   const from = new MsgpackReader(source, 0);
-  for (let left = from.array(); left > 0; left--) kvs.push(readKeyValue(from));
+  for (let left = from.array(); left > 0; left--) take(readKeyValue(from));
   from.end();
 }
 

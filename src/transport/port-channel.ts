@@ -41,6 +41,7 @@ import {
   type Stamp,
 } from "../protocol/codec.ts";
 import type { Identity } from "../protocol/identity.ts";
+import type { KeyValue } from "../protocol/key-value.ts";
 import { isRead, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response, Result, ResultOf } from "../protocol/responses.ts";
@@ -148,6 +149,8 @@ export interface PortChannelsOptions {
   readonly memberId: MemberId;
   readonly clock: Clock;
   readonly send: Send<ToListener>;
+  /** Converts the key-values of a large result while its parts arrive. All at once would block the event loop. */
+  readonly convert?: ((kv: KeyValue) => KeyValue) | undefined;
   readonly maxCalls?: number | undefined;
   readonly maxBytes?: number | undefined;
   /** The size of the shared window. Both ends must have the same. */
@@ -356,7 +359,7 @@ class PortChannel implements RetirableChannel {
   #addPart(number: number, part: Part): void {
     const parts = this.#parts.get(number) ?? new ReceivedParts();
     this.#parts.set(number, parts);
-    parts.add(part);
+    parts.add(part, this.#port.convert);
   }
 
   #responseOf(number: number, bytes: Uint8Array): Response {

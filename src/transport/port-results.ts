@@ -85,8 +85,9 @@ export class ResultWindow {
 export class ReceivedParts {
   readonly #ranges: KeyValue[][] = [];
 
-  add({ range, bytes }: Part): void {
-    decodeKeyValues(bytes, (this.#ranges[range] ??= []));
+  add({ range, bytes }: Part, convert: (kv: KeyValue) => KeyValue = (kv) => kv): void {
+    const kvs = (this.#ranges[range] ??= []);
+    decodeKeyValues(bytes, (kv) => kvs.push(convert(kv)));
   }
 
   /** Returns `rest` with all its key-values. */

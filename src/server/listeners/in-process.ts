@@ -4,9 +4,10 @@
  * its signal aborts, and `close` fails all calls.
  */
 import { Cancellation } from "../../base/abort.ts";
-import { copyBytes } from "../../base/bytes.ts";
+import { copyBytes, SHARED_COPY_MAX } from "../../base/bytes.ts";
 import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
+import { StoredKeyValue } from "../../client/kv.ts";
 import { TimeSlice } from "../../platform/time-slice.ts";
 import {
   type CallOptions,
@@ -18,6 +19,7 @@ import {
   type WatchStreamOptions,
 } from "../../protocol/channel.ts";
 import { cloneResult, responseOf } from "../../protocol/codec.ts";
+import { type ResultRecord, recordsOf } from "../../protocol/fast-path.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import { Header, type KeyValue, type ResponseHeader } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
@@ -30,8 +32,12 @@ import type { WatchFlow } from "../../transport/watch-flow.ts";
 import type { Service } from "../service.ts";
 
 const CALLS_MAX = 1 << 16;
+/** A result with more key-values is copied in slices, because the member shares the application's event loop. */
+const COPIED_AT_ONCE_MAX = 1_024;
+/** How many key-values are copied between two looks at the clock. */
+const COPIES_PER_CHECK = 32;
 
-type RequestHandler = Pick<Service, "clock" | "stopped" | "dispatch" | "handleNow" | "watch">;
+type RequestHandler = Pick<Service, "clock" | "stopped" | "dispatch" | "handleNow" | "retain" | "watch">;
 
 export class InProcessChannel implements RetirableChannel {
   readonly #service: RequestHandler;
@@ -78,6 +84,11 @@ export class InProcessChannel implements RetirableChannel {
       this.#service.dispatch(request, given, this.#identity, {
         resolve: (response) => {
           if (!this.#calls.end(call)) return;
+          const records = recordsIn(response.result);
+          if (records !== undefined && records.length > COPIED_AT_ONCE_MAX) {
+            resolve(this.#copyInSlices(response, records));
+            return;
+          }
           const own = responseOf(copyHeader(response.header), copyResult(response.result));
           // A write has waited for the WAL, so the event loop has run.
           const mustYield = ruleOf(request, "changes") === "nothing" && this.#slice.isOver();
@@ -90,6 +101,22 @@ export class InProcessChannel implements RetirableChannel {
         },
       });
     }) as Promise<Response<ResultOf<Q>>>;
+  }
+
+  /** Makes the objects that the application gets, so that the client need not copy them again. */
+  async #copyInSlices({ header, result }: Response, records: readonly ResultRecord[]): Promise<Response> {
+    const release = this.#service.retain(result);
+    const kvs: StoredKeyValue[] = [];
+    try {
+      for (const record of records) {
+        if (kvs.length % COPIES_PER_CHECK === 0 && this.#slice.isOver()) await this.#slice.next();
+        kvs.push(storedCopy("key" in record ? record : record.unpack()));
+      }
+    } finally {
+      release?.();
+    }
+    const own = result.kind === "range" ? { ...result, kvs } : { ...result, prevKvs: kvs };
+    return responseOf(copyHeader(header), own);
   }
 
   handleNow(request: RangeRequest): Response<RangeResult> | undefined {
@@ -190,6 +217,17 @@ function copyResult<R extends Result>(result: R): R {
     default:
       return cloneResult(result);
   }
+}
+
+function recordsIn(result: Result): readonly ResultRecord[] | undefined {
+  if (result.kind === "range") return recordsOf(result);
+  return result.kind === "deleteRange" ? result.prevKvs : undefined;
+}
+
+/** `StoredKeyValue` copies short bytes, but may keep longer ones. */
+function storedCopy(kv: KeyValue): StoredKeyValue {
+  const isShort = kv.key.length <= SHARED_COPY_MAX && kv.value.length <= SHARED_COPY_MAX;
+  return new StoredKeyValue(isShort ? kv : copyKeyValue(kv));
 }
 
 function copyEvent(event: WireEvent): WireEvent {

@@ -105,6 +105,7 @@ export class Member {
         this.respond(request, options).then(caller.resolve, caller.reject);
       },
       handleNow: () => undefined,
+      retain: () => undefined,
       watch: () => expect.fail("no test of calls opens a watch"),
     };
     return new InProcessChannel(service, SYSTEM_USER, new SharedWindow(clock));

@@ -3,11 +3,12 @@ import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
 import { NO_CLUSTER, NO_LEASE, revision } from "../../../src/base/ids.ts";
+import { encodeKeyValues } from "../../../src/protocol/fast-path.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
 import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
-import { ResultWindow } from "../../../src/transport/port-results.ts";
+import { ReceivedParts, ResultWindow } from "../../../src/transport/port-results.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { SimulatedPort } from "../../support/simulated-port.ts";
@@ -216,4 +217,19 @@ test("reads that wait for room fail when the member stops", async () => {
   await world.runFor(100);
   await world.settle(server.close());
   expect(await world.settle(error)).toMatchObject({ code: "STOPPED" });
+});
+
+test("the key-values of a part are converted when it arrives, and not at the end", () => {
+  const at = revision(1);
+  const kv = { key: key(0), value: key(1), createRevision: at, modRevision: at, version: 1, lease: NO_LEASE };
+  const converted = { ...kv, version: 2 };
+  const seen: unknown[] = [];
+  const parts = new ReceivedParts();
+  parts.add({ range: 0, bytes: encodeKeyValues([kv], (bytes) => new ArrayBuffer(bytes)) }, (each) => {
+    seen.push(each);
+    return converted;
+  });
+  expect(seen).toEqual([kv]);
+  const rest = { kind: "range", revision: at, count: 1, more: false, kvs: [] } as const;
+  expect(parts.complete(rest)).toEqual({ ...rest, kvs: [converted] });
 });
