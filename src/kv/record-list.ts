@@ -42,8 +42,8 @@ export class RecordList {
   }
 
   /** Like `readPacked`, and decodes the records. */
-  readKeyValues(records: Records, budget: Budget, cachedMax: number): Slices<KeyValue[]> {
-    return this.#read(records, budget, cachedMax, (record) => record.unpack());
+  readKeyValues(records: Records, budget: Budget): Slices<KeyValue[]> {
+    return this.#read(records, budget, Infinity, (record) => record.unpack());
   }
 
   *#read<T>(records: Records, budget: Budget, cachedMax: number, convert: (record: PackedKeyValue) => T): Slices<T[]> {

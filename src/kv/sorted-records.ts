@@ -79,7 +79,7 @@ export class SortedRecords {
       else kvs.push(kv);
       if (--budget.left <= 0) yield;
     }
-    const result = hasAll ? kvs : yield* unread.readKeyValues(this.#store.records, budget, Infinity);
+    const result = hasAll ? kvs : yield* unread.readKeyValues(this.#store.records, budget);
     this.#hold(-this.#bytes);
     return result;
   }
@@ -138,7 +138,7 @@ export class SortedRecords {
       // The last value may be discarded at once. If not, it counts below.
       if (!resultLimit.maySort(bytes - batch.at(-1)!.bytes)) return [];
       start += batch.length;
-      const kvs = yield* unread.readKeyValues(this.#store.records, budget, Infinity);
+      const kvs = yield* unread.readKeyValues(this.#store.records, budget);
       for (const [at, one] of batch.entries()) {
         kept.push({ ...one, kv: kvs[at] });
         if (--budget.left <= 0) yield;

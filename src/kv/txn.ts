@@ -277,6 +277,6 @@ export function* runDeleteRange(
   const previous = request.prevKv ? new RecordList() : undefined;
   const span = spanOf(request.key, request.rangeEnd);
   const deleted = yield* store.deleteRange(span, previous, budget, resultLimit, walker);
-  const prevKvs = previous === undefined ? [] : yield* previous.readKeyValues(store.records, budget, 0);
+  const prevKvs = previous === undefined ? [] : yield* previous.readKeyValues(store.records, budget);
   return { kind: "deleteRange", revision: store.writeRevision, deleted, prevKvs };
 }

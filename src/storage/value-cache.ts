@@ -12,23 +12,33 @@ const SEGMENT_FRACTION = 1 / 16;
 /** The smallest size has two segments, so that a value that is read often moves on before its segment is evicted. */
 const MIN_FRACTION = 2.5 * SEGMENT_FRACTION;
 const OVERHEAD_BYTES = 100;
+/** The memory of a `ReadRevision`. */
+const READ_REVISION_BYTES = 56;
 /** A sentinel for a value that is known to be missing. Every record is longer. */
 export const ABSENT: Uint8Array = new Uint8Array(0);
 
 interface CacheSegment {
   /** Values by the byte string of their key. */
   readonly values: Map<string, Uint8Array>;
-  /** Revisions that were read. They take precedence over the same revisions in `block`. */
-  readonly revisions: Map<RecordName, RevisionRecord>;
+  /** Revisions that were read. */
+  readonly revisions: ReadRevision[];
   /** Revisions as they were flushed. */
   block: RevisionList | undefined;
   bytes: number;
+}
+
+interface ReadRevision {
+  readonly name: RecordName;
+  readonly record: RevisionRecord;
+  readonly segment: CacheSegment;
 }
 
 export class ValueCache {
   readonly #budget: AdaptiveBudget;
   /** Oldest first. Never empty. */
   #segments: CacheSegment[] = [newSegment()];
+  /** The `revisions` of all segments. A range may miss thousands, and a lookup in each segment would cost more than the disk. */
+  readonly #revisions = new Map<RecordName, ReadRevision>();
   #bytes = 0;
 
   constructor(maxBytes: number) {
@@ -47,18 +57,20 @@ export class ValueCache {
     return undefined;
   }
 
-  getRevision(main: number, sub: number): RevisionRecord | undefined {
+  /** With `promotes`, an old value moves to the newest segment. */
+  getRevision(main: number, sub: number, promotes: boolean = true): RevisionRecord | undefined {
     const newest = this.#segments.length - 1;
-    let name: RecordName | undefined;
+    const read = this.#revisions.size > 0 ? this.#revisions.get(revisionName(main, sub)) : undefined;
     for (let i = newest; i >= 0; i--) {
-      const { revisions, block } = this.#segments[i]!;
-      let value = revisions.size > 0 ? revisions.get((name ??= revisionName(main, sub))) : undefined;
+      const segment = this.#segments[i]!;
+      const { block } = segment;
+      let value = read?.segment === segment ? read.record : undefined;
       if (value === undefined && block !== undefined) {
         const place = block.find(main, sub);
         if (place >= 0) value = block.recordAt(place);
       }
       if (value === undefined) continue;
-      if (2 * i < newest) this.#setRevision(main, sub, ownCopy(value));
+      if (promotes && 2 * i < newest) this.#setRevision(main, sub, ownCopy(value));
       return value;
     }
     return undefined;
@@ -79,12 +91,17 @@ export class ValueCache {
 
   #set(name: string, value: Uint8Array): void {
     const segment = this.#activeSegment();
-    this.#put(segment, segment.values, name, value);
+    const old = segment.values.get(name);
+    segment.values.set(name, value);
+    this.#grow(segment, weightOf(value) - (old === undefined ? 0 : weightOf(old)));
   }
 
   #setRevision(main: number, sub: number, value: RevisionRecord): void {
     const segment = this.#activeSegment();
-    this.#put(segment, segment.revisions, revisionName(main, sub), value);
+    const read = { name: revisionName(main, sub), record: value, segment };
+    segment.revisions.push(read);
+    this.#revisions.set(read.name, read);
+    this.#grow(segment, weightOf(value) + READ_REVISION_BYTES);
   }
 
   /** Adds the records of a flush, which replace older ones. May keep `block` itself, and append to it later. */
@@ -109,12 +126,6 @@ export class ValueCache {
     for (const { values } of this.#segments) values.clear();
   }
 
-  #put<N, V extends RevisionRecord>(segment: CacheSegment, values: Map<N, V>, name: N, value: V): void {
-    const old = values.get(name);
-    values.set(name, value);
-    this.#grow(segment, weightOf(value) - (old === undefined ? 0 : weightOf(old)));
-  }
-
   /** The segment for new values. */
   #activeSegment(): CacheSegment {
     let segment = this.#segments.at(-1)!;
@@ -129,14 +140,16 @@ export class ValueCache {
     segment.bytes += bytes;
     this.#bytes += bytes;
     while (this.#bytes > this.#budget.bytes) {
-      this.#bytes -= this.#segments.shift()!.bytes;
+      const { bytes, revisions } = this.#segments.shift()!;
+      this.#bytes -= bytes;
+      for (const read of revisions) if (this.#revisions.get(read.name) === read) this.#revisions.delete(read.name);
       if (this.#segments.length === 0) this.#segments.push(newSegment());
     }
   }
 }
 
 function newSegment(): CacheSegment {
-  return { values: new Map(), revisions: new Map(), block: undefined, bytes: 0 };
+  return { values: new Map(), revisions: [], block: undefined, bytes: 0 };
 }
 
 /** Copies a value that is promoted to the newest segment. As a view, it might keep a much larger buffer in memory. */

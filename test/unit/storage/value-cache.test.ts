@@ -93,3 +93,20 @@ test("flushed values take little memory, until readers miss values", () => {
   expect(cache.get(name(0))).toEqual(value(0));
   expect(keptOfNextFlushes(20_000)).toBeLessThan(200);
 });
+
+test.each([true, false])(
+  "a revision that is read again outlives its segment only if it is promoted: %s",
+  (promotes) => {
+    const cache = new ValueCache(4_000);
+    const all = Array.from({ length: 200 }, (_, n) => n);
+    for (const n of all) {
+      cache.setRevision(7, n, value(n));
+      cache.getRevision(7, 0, promotes);
+    }
+    const left = all.filter((n) => cache.getRevision(7, n, false) !== undefined);
+    for (const n of left) expect(cache.getRevision(7, n, false)).toEqual(value(n));
+    expect(left.includes(0)).toBe(promotes);
+    expect(left).toContain(199);
+    expect(left.length).toBeLessThanOrEqual(4_000 / 120);
+  },
+);
