@@ -42,12 +42,13 @@ export class StateReader {
     return stored;
   }
 
-  /** The record of a revision, as a view of its block. */
+  /** The record of a revision, as a view of its block. The view is valid only until the next call. */
   recordIn(block: Block, slot: number): Uint8Array | undefined {
     if (block.isDropped(slot)) return undefined;
     if (this.#opened?.block !== block) {
       const stored = this.stored(block.putKey(this.#blockKey));
       if (stored === undefined) return undefined;
+      if (this.#opened !== undefined) free(this.#opened.stored);
       this.#opened = { block, stored };
     }
     return recordIn(this.#opened.stored, slot);
@@ -69,4 +70,12 @@ export class StateReader {
   corruptRevision(main: number, sub: number): StoreError {
     return corruptRecord(this.path, revisionKey(main, sub));
   }
+}
+
+/**
+ * Frees a block at once. LevelDB's binding cannot reuse a buffer, and a range of scattered keys reads a block for each key.
+ * To collect these buffers later would double its CPU time. Node.js 20 has no `transfer`, and leaves them to the collector.
+ */
+function free({ buffer, length }: Uint8Array): void {
+  if (length === buffer.byteLength) (buffer as { transfer?: (length: number) => unknown }).transfer?.(0);
 }

@@ -157,6 +157,19 @@ describe("blocks of revisions", () => {
     }
   });
 
+  test.each([true, false])("a record outlives the block that it was read from (cached: %s)", async (fillCache) => {
+    const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
+    const mains = Array.from({ length: 100 }, (_, i) => 1 + ((i * 37) % 100));
+    const payloadOf = (main: number): Uint8Array => new Uint8Array(300).fill(main);
+    const records = mains.map((_, i) => [revisionKey(i + 1), payloadOf(i + 1)] as const);
+    const inventory = await createState(disk, "state-1", at(1, 1), records, checksum);
+    expect(inventory.blocks.all.length).toBeGreaterThan(2);
+    const state = await StateBackend.open({ disk, stateNumber: 1, checksum, inventory });
+    const read = mains.map((main) => state.readRevision(main, 0, fillCache));
+    expect(read.map(payloadIn)).toEqual(mains.map(payloadOf));
+    await state.close();
+  });
+
   test("rejects a kind of run from a newer version with a specific error", () => {
     const [[key, stored]] = pack([1, 2, 3, 4].map((main) => [main, 0, Uint8Array.of(main)] as const)).records as [
       Stored,
