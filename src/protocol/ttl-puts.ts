@@ -60,6 +60,11 @@ export function dedicatedLease(prefix: bigint, suffix: number): LeaseId {
  */
 export const RECORD_PREFIX: bigint = 0x6f6e_6365n;
 
+/** Whether the lease only lets this key expire: a put with a `ttl` has granted it, or `initializeOnce` has, for a record. */
+export function isTtlOf(key: Uint8Array, lease: LeaseId): boolean {
+  return isDedicated(lease, dedicatedPrefix(key)) || isDedicated(lease, RECORD_PREFIX);
+}
+
 export function isDedicated(lease: LeaseId, prefix: bigint): boolean {
   return lease !== NO_LEASE && lease >> 31n === prefix;
 }

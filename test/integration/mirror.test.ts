@@ -16,6 +16,7 @@ import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirro
 import { MirrorWriter } from "../../src/cli/mirror/writer.ts";
 import { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
+import { initializeOnce } from "../../src/concurrency/initialize-once.ts";
 import type { NodeOptions } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
@@ -273,6 +274,14 @@ describe("a key that an application holds in the destination", () => {
     await caughtUp();
     expect(await copyOf(key)).toMatchObject({ lease: 1n, version: 1 });
     expect(await copyOf("other")).toBeDefined();
+  });
+
+  test("does not include a record of initializeOnce", async () => {
+    const { from, to, start, copyOf } = await setUp();
+    await initializeOnce(to, "t/0/0", () => {}, { expireAfter: HOUR });
+    await from.put("t/0/0", "1");
+    await start("replace");
+    expect(await copyOf("t/0/0")).toMatchObject({ lease: 0n });
   });
 
   test("does not include a copy with a TTL, which a full transaction replaces", async () => {

@@ -10,7 +10,7 @@ import type { KeyValue } from "../../protocol/key-value.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
 import type { Compare, TxnRequest } from "../../protocol/requests.ts";
 import type { TxnResult } from "../../protocol/responses.ts";
-import { dedicatedPrefix, isDedicated } from "../../protocol/ttl-puts.ts";
+import { isTtlOf } from "../../protocol/ttl-puts.ts";
 import { fail } from "../exit.ts";
 import type { CallLimits } from "../globals.ts";
 import { type PairsOptions, readKeys } from "./diff.ts";
@@ -294,7 +294,7 @@ export class MirrorWriter implements AsyncDisposable {
       const { key } = write;
       if (isMarker(found[at])) return [];
       const lease = found[at]?.lease ?? NO_LEASE;
-      if (lease === NO_LEASE || isDedicated(lease, dedicatedPrefix(key))) return { ...write, lease };
+      if (lease === NO_LEASE || isTtlOf(key, lease)) return { ...write, lease };
       return endsWithLease({ key, lease }) ? [] : failAtHeldKey(key);
     });
   }

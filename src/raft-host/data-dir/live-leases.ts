@@ -7,7 +7,7 @@ import type { Lease } from "../../lease/lease.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
 import type { PutRequest } from "../../protocol/requests.ts";
-import { dedicatedPrefix, isDedicated } from "../../protocol/ttl-puts.ts";
+import { isTtlOf } from "../../protocol/ttl-puts.ts";
 import type { LiveLease } from "../../state-machine/command.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 
@@ -40,7 +40,7 @@ export async function liveLeasesOf(sealed: StateMachine, clock: Clock): Promise<
       if (++steps % STEPS_PER_ITERATION === 0) await pause();
       const key = sealed.store.keys.nameOf(number).slice();
       // A key in a queue would get another place and another fencing token. A key with a `ttl` is data.
-      if (endsWithLease({ key, lease: id }) || isDedicated(id, dedicatedPrefix(key))) continue;
+      if (endsWithLease({ key, lease: id }) || isTtlOf(key, id)) continue;
       const { value } = sealed.rangeOne({ kind: "range", key }, true)!.kvs[0]!;
       if (value.length > SMALL_VALUE_BYTES) left -= value.length;
       if (left < 0) return [];

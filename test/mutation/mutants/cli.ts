@@ -89,7 +89,7 @@ export const CLI_MUTANTS: readonly Mutant[] = [
   mirror(
     "frees-held-key",
     "the mirror takes every key with a lease for a copy",
-    { in: "MirrorWriter.#withLeases", find: "isDedicated(lease, dedicatedPrefix(key))", replace: "true" },
+    { in: "MirrorWriter.#withLeases", find: "isTtlOf(key, lease)", replace: "true" },
     "stops a sync",
   ),
   mirror(

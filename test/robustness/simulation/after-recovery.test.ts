@@ -501,6 +501,7 @@ describe("when a running cluster goes back", () => {
       await client.delete("k/released");
       await client.put("k/long", "new", { lease: long });
       await client.put("k/ttl", "new", { ttl: 100 });
+      await initializeOnce(client, "k/once", () => {}, { expireAfter: 100 });
       await client.lease.grant(100, { id: young });
       await client.put("k/young", "new", { lease: young });
     });
