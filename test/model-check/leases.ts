@@ -302,6 +302,7 @@ class Member implements Live<Input & Moment, Output> {
         get machine() {
           return member.#machine;
         },
+        lastIndexAtStart: logIndex(0),
         atBoundary: (callback) => callback(),
         callPeer: () => Promise.reject(new Error("the holder asks the leader itself")),
         propose: (command, _, { onlyInTerm } = {}) => this.#propose(command, onlyInTerm),

@@ -5,7 +5,7 @@
  * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
  * the new leader has renewed (B49).
  */
-import { deferred } from "../../base/deferred.ts";
+import { type Deferred, deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { type Checkpoint, type Checkpoints, Expiry, type Renewal } from "../../lease/expiry.ts";
@@ -17,6 +17,7 @@ import { minimumTtl } from "../../lease/ttl.ts";
 import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
+import { endOf } from "../../state-machine/generation-errors.ts";
 import { hasNoHolder, isDedicatedToOnlyKey } from "../../state-machine/put-leases.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 import { Timestamps } from "./timestamps.ts";
@@ -43,7 +44,7 @@ export interface LeaseExpirerOptions {
   readonly heartbeatIntervalMs: number;
   readonly electionTimeoutMs: number;
   readonly leaseCheckpointIntervalMs?: number | undefined;
-  readonly raftHost: Pick<RaftHost, "soft" | "machine" | "propose" | "linearizable">;
+  readonly raftHost: Pick<RaftHost, "soft" | "machine" | "lastIndexAtStart" | "propose" | "linearizable">;
 }
 
 /** This member as the primary lessor of one term: from the first applied entry of that term, while it is the leader. */
@@ -73,7 +74,8 @@ export class LeaseExpirer implements RaftHostObserver {
   #stopped = false;
   /** Then the cluster has run since this member's start, and no later election ends a stop. */
   #hasSeenLeader = false;
-  readonly #caughtUp = deferred<void>();
+  /** Set from `catchUp` until the keys that have expired during the stop are gone. */
+  #catchingUp: Deferred<void> | undefined;
 
   constructor(options: LeaseExpirerOptions) {
     this.#options = options;
@@ -83,6 +85,10 @@ export class LeaseExpirer implements RaftHostObserver {
     return this.#primary;
   }
 
+  get isCatchingUp(): boolean {
+    return this.#catchingUp !== undefined;
+  }
+
   start(): void {
     this.onSnapshotInstalled(this.#options.raftHost.machine);
   }
@@ -90,18 +96,26 @@ export class LeaseExpirer implements RaftHostObserver {
   stop(): void {
     this.#stopped = true;
     this.#demote();
-    this.#caughtUp.resolve();
+    this.#endCatchUp();
   }
 
   /**
    * For a sole voter at its start. Resolves once the keys that have expired during the stop are gone, because the first
-   * request may be for one of them. Does not wait longer than an election timeout for this member to lead.
+   * request may be for one of them. It waits for this member to lead only if `isCandidate`, and for at most an election
+   * timeout. `isCatchingUp` outlasts that.
    */
-  async catchUp(): Promise<void> {
+  async catchUp(isCandidate: boolean): Promise<void> {
     const { clock, raftHost, electionTimeoutMs } = this.#options;
-    if (raftHost.machine.timestamps.last === undefined || raftHost.machine.lessor.size === 0) return;
-    const timer = clock.after(electionTimeoutMs, () => this.#primary === undefined && this.#caughtUp.resolve());
-    await this.#caughtUp.promise.finally(() => timer.cancel());
+    const { timestamps, lessor, applied } = raftHost.machine;
+    // After a crash, the only timestamp may be among the entries that are not applied yet.
+    const mayHaveTimestamp = timestamps.last !== undefined || applied.index < raftHost.lastIndexAtStart;
+    if (this.#stopped || !mayHaveTimestamp || lessor.size === 0) return;
+    const { promise } = (this.#catchingUp = deferred<void>());
+    if (this.#primary !== undefined) this.#checkCaughtUp(this.#primary);
+    else if (!isCandidate) return;
+    const noLeader = deferred<void>();
+    const timer = clock.after(electionTimeoutMs, () => this.#primary === undefined && noLeader.resolve());
+    await Promise.race([promise, noLeader.promise]).finally(() => timer.cancel());
   }
 
   /** All lease checkpoints of earlier leaders are applied now. */
@@ -135,7 +149,10 @@ export class LeaseExpirer implements RaftHostObserver {
     const { machine, soft } = raftHost;
     const { role, term } = soft;
     if (this.#primary !== undefined && !this.isCurrent(this.#primary)) this.#demote();
-    if (role !== "leader" && soft.leader !== undefined) this.#hasSeenLeader = true;
+    if (role !== "leader" && soft.leader !== undefined) {
+      this.#hasSeenLeader = true;
+      this.#endCatchUp();
+    }
     if (this.#primary !== undefined || role !== "leader") return;
     // All lease checkpoints of earlier leaders come before the first entry of this term.
     if (machine.applied.term !== term) return;
@@ -149,7 +166,9 @@ export class LeaseExpirer implements RaftHostObserver {
     const primary: Primary = {
       term,
       expiry,
-      timestamps: new Timestamps(clock, machine.lessor, () => this.#commitTimestamp(primary, [])),
+      timestamps: new Timestamps(clock, machine.lessor, async () => {
+        if (!this.#hasEnded) await this.#commitTimestamp(primary, []);
+      }),
       revokeWaiters: new Map(),
       clearing: new Map(),
       keysInFlight: 0,
@@ -202,10 +221,11 @@ export class LeaseExpirer implements RaftHostObserver {
 
   /** Proposes to remove the lease's checkpoint. Concurrent callers share one proposal. */
   clearCheckpoint(primary: Primary, { id, serial, slot }: Lease): Promise<void> {
-    const { clearing } = primary;
+    const { clearing, timestamps } = primary;
     const pending = clearing.get(slot);
     if (pending !== undefined) return pending;
-    const done = this.#commitTimestamp(primary, [{ id, serial, remainingTtl: 0 }]).finally(() => clearing.delete(slot));
+    const commit = () => this.#commitTimestamp(primary, [{ id, serial, remainingTtl: 0 }]);
+    const done = timestamps.forRenewal(commit).finally(() => clearing.delete(slot));
     clearing.set(slot, done);
     return done;
   }
@@ -242,6 +262,8 @@ export class LeaseExpirer implements RaftHostObserver {
   #round(primary: Primary): void {
     const { clock, heartbeatIntervalMs, raftHost } = this.#options;
     const now = clock.now();
+    // An overdue lease may have ended without its revoke, or the generation may have.
+    this.#checkCaughtUp(primary);
     // Keep-alives have moved the deadline.
     if (primary.expiry.nextDueAt > now) return;
     this.#lastRoundAt = now;
@@ -264,7 +286,7 @@ export class LeaseExpirer implements RaftHostObserver {
   }
 
   #propose(primary: Primary): void {
-    if (!this.isCurrent(primary)) return;
+    if (!this.isCurrent(primary) || this.#hasEnded) return;
     this.#revokeDue(primary);
     this.#checkpointDue(primary);
   }
@@ -308,8 +330,18 @@ export class LeaseExpirer implements RaftHostObserver {
     this.#checkCaughtUp(primary);
   }
 
+  /** A generation that has ended rejects each entry. Its members may run for days, so retries would fill the log. */
+  get #hasEnded(): boolean {
+    return endOf(this.#options.raftHost.machine.generation) !== undefined;
+  }
+
   #checkCaughtUp({ expiry }: Primary): void {
-    if (expiry.isCaughtUp()) this.#caughtUp.resolve();
+    if (expiry.isCaughtUp() || this.#hasEnded) this.#endCatchUp();
+  }
+
+  #endCatchUp(): void {
+    this.#catchingUp?.resolve();
+    this.#catchingUp = undefined;
   }
 
   #checkpointDue(primary: Primary): void {
@@ -369,7 +401,7 @@ export class LeaseExpirer implements RaftHostObserver {
     if (primary === undefined) return;
     this.#primary = undefined;
     primary.timestamps.stop();
-    this.#caughtUp.resolve();
+    this.#endCatchUp();
     this.#nextRound?.timer.cancel();
     this.#nextRound = undefined;
     for (const slot of primary.revokeWaiters.keys()) wakeRevokeWaiters(primary, slot);

@@ -11,8 +11,10 @@ export class Timestamps {
   readonly #clock: Clock;
   readonly #lessor: Lessor;
   readonly #propose: () => Promise<void>;
-  /** The monotonic time of the last timestamp that was applied, and how far the wall clock was ahead of it. */
-  #last: { readonly at: number; readonly offset: number } | undefined;
+  /** How far the wall clock was ahead of the monotonic one at the last timestamp that was applied. */
+  #offset = 0;
+  /** The monotonic time of the last renewal that was applied. Other timestamps cause no upload, so a backup may lack them. */
+  #renewedAt = -Infinity;
   #due: Timer | undefined;
   #stepCheck: Timer | undefined;
   #isStopped = false;
@@ -26,7 +28,14 @@ export class Timestamps {
 
   /** Whether a stop would cost a renewal that arrived at this time nothing of its TTL. */
   covers(arrivedAt: number): boolean {
-    return this.#last !== undefined && arrivedAt <= this.#last.at + TIMESTAMP_INTERVAL_MS;
+    return arrivedAt <= this.#renewedAt + TIMESTAMP_INTERVAL_MS;
+  }
+
+  /** Calls `commit`, whose entry has a renewal and a timestamp. That entry also covers the renewals right after it. */
+  async forRenewal(commit: () => Promise<void>): Promise<void> {
+    const at = this.#clock.now();
+    await commit();
+    this.#renewedAt = Math.max(this.#renewedAt, at);
   }
 
   /** Asks for a timestamp. All calls of one interval share it. */
@@ -42,7 +51,7 @@ export class Timestamps {
   async write(commit: (timestamp: Checkpoint) => Promise<void>): Promise<void> {
     const [at, wallNow] = [this.#clock.now(), this.#clock.wallNow()];
     await commit(asCheckpoint(wallNow, this.#lessor.counters.lastSerial));
-    this.#last = { at, offset: wallNow - at };
+    this.#offset = wallNow - at;
     this.#checkStepsLater();
   }
 
@@ -56,7 +65,7 @@ export class Timestamps {
     if (this.#isStopped || this.#lessor.size === 0) return;
     this.#stepCheck ??= this.#clock.after(STEP_CHECK_MS, () => {
       this.#stepCheck = undefined;
-      const step = this.#clock.wallNow() - this.#clock.now() - this.#last!.offset;
+      const step = this.#clock.wallNow() - this.#clock.now() - this.#offset;
       if (Math.abs(step) > TIMESTAMP_INTERVAL_MS) this.schedule();
       else this.#checkStepsLater();
     });

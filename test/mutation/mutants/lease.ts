@@ -155,6 +155,24 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a recovery counts the age" },
   },
   {
+    id: "l-stop-renewal-not-uploaded",
+    what: "a timestamp that causes no upload covers a renewal",
+    edits: [{ in: "Timestamps.write", find: "this.#offset = wallNow - at;", replace: "this.#renewedAt = at;" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "follows the checkpoint" },
+  },
+  {
+    id: "l-stop-first-request",
+    what: "a replica serves a key that has expired during a crash",
+    edits: [{ in: "Server.#startError", find: "isCatchingUp && !isLocal", replace: "false" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "does not wait long" },
+  },
+  {
+    id: "l-stop-sealed-retries",
+    what: "a sealed leader retries its timestamp for ever",
+    edits: [{ in: "LeaseExpirer.onRoleChange", find: "!this.#hasEnded", replace: "true" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "does not fill its log" },
+  },
+  {
     id: "l-stop-forgotten",
     what: "the next leader forgets the stop",
     edits: [{ in: "Expiry.deadlineOf", find: "leftMs > 0", replace: "false" }],

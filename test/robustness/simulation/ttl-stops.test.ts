@@ -31,6 +31,10 @@ class Service {
     return this.rig.replicas.get("a").client;
   }
 
+  get raftHost() {
+    return this.rig.replicas.get("a").autopilot.member!.raftHost;
+  }
+
   get now() {
     return this.rig.world.clock.now();
   }
@@ -168,13 +172,50 @@ describe.each(SETUPS)("$name", ({ hosts, hasBackups }) => {
   });
 });
 
-test("the first request after a start does not see a key that has expired during the stop", async () => {
-  const service = await new Service(1, ["a"], false).start();
-  await service.put("code", 60);
-  await service.stop();
+describe.each(SETUPS.slice(0, 2))("the first request to $name", ({ hosts, hasBackups }) => {
+  test.each([
+    ["a stop", 0],
+    ["a crash right after the timestamp", 1_500],
+    ["a later crash", 30_000],
+  ])("does not see a key that has expired during %s, and does not wait long", async (_, runMs) => {
+    const service = await new Service(2, hosts, hasBackups).start();
+    await service.put("code", 60);
+    await service.run(runMs);
+    if (runMs === 0) await service.stop();
+    else service.rig.replicas.kill("a");
+    await service.run(HOUR_MS);
+    const startedAt = service.now;
+    await service.rig.start(hosts);
+    expect(await service.keys()).toEqual([]);
+    expect(service.now - startedAt).toBeLessThan(900);
+  });
+});
+
+test("a crash right after the seal does not keep a replica with an expired key from starting", async () => {
+  const service = await new Service(1, ["a"], true).start();
+  await service.put("code", 600);
+  // So that the state on the disk has the key.
+  await service.run(2 * MINUTE_MS);
+  void service.rig.replicas.close("a");
+  await service.rig.until(() => service.raftHost.machine.generation.isSealed, LIMIT_MS);
+  service.rig.replicas.kill("a");
   await service.run(HOUR_MS);
-  await service.rig.start(["a"]);
+  await service.start();
   expect(await service.keys()).toEqual([]);
+});
+
+test("a sealed leader does not fill its log with timestamps and checkpoints", async () => {
+  const service = await new Service(1, ["a"], true).start();
+  await service.put("day", 86_400);
+  await service.run(5 * MINUTE_MS - 2_000);
+  await service.put("code", 60);
+  const { raftHost } = service;
+  void service.rig.replicas.close("a").catch(() => {});
+  await service.rig.until(() => raftHost.machine.generation.isSealed, LIMIT_MS);
+  service.rig.world.backupTarget.fault = "down";
+  const { index } = raftHost.lastEntry;
+  await service.run(15_000);
+  expect([raftHost.isRunning, raftHost.lastEntry.index]).toEqual([true, index]);
 });
 
 test.each([
@@ -205,6 +246,21 @@ test("a recovery counts the age of the backups, which have the last renewal", as
   await service.run(150_000);
   await service.recover();
   expect(await service.keys()).not.toContain("code");
+  expect(await service.left("renewed")).toBeGreaterThan(100);
+});
+
+test("the backups have a renewal that follows the checkpoint of another key", async () => {
+  const service = await new Service(1, ["a"], true).start();
+  await service.put("day", 86_400);
+  await service.run(100_000);
+  await service.put("renewed", 300);
+  const lease = await service.leaseOf("renewed");
+  // The other key gets its checkpoint now, which is no reason for an upload.
+  await service.run(200_500);
+  await service.settle(service.client.lease.keepAliveOnce(lease));
+  await service.loseDisks();
+  await service.run(150_000);
+  await service.recover();
   expect(await service.left("renewed")).toBeGreaterThan(100);
 });
 

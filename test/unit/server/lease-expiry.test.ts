@@ -2,7 +2,7 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
-import { type LeaseId, leaseId, memberId, NO_LEASE, term } from "../../../src/base/ids.ts";
+import { type LeaseId, leaseId, logIndex, memberId, NO_LEASE, term } from "../../../src/base/ids.ts";
 import { SLOTS_PER_SLICE } from "../../../src/lease/handover.ts";
 import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
@@ -62,6 +62,7 @@ class Rig {
         get machine() {
           return rig.member.machine;
         },
+        lastIndexAtStart: logIndex(0),
         atBoundary: (callback) => callback(),
         callPeer: (to) => {
           this.sent.push(to);
