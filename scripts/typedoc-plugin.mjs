@@ -34,6 +34,7 @@ const SECTIONS = [
   // The section's page replaces the folder's README.md, which is the index in the repository.
   ["Design", "docs/internals/design", pagesIn("docs/internals/design").filter(isSubject)],
 ];
+const API_PAGE = "docs/reference/api.md";
 const ON_SITE = new Set(["README.md", ...SECTIONS.flatMap(([, folder, pages]) => [folder, ...pages])]);
 
 /** Where links to other files lead: to the commit that GitHub Actions builds, or else to this checkout. */
@@ -95,7 +96,8 @@ function addPages(app, project, paths) {
         ? `{@linkcode ${symbol} | ${label.replaceAll("`", "")}}`
         : `[${label}](${SOURCES}/${file}${anchor})`;
     });
-    return app.converter.parseRawComment(new td.MinimalSourceFile(linked, absolute(path)), project.files).content;
+    const full = path === API_PAGE ? linkExports(project, linked) : linked;
+    return app.converter.parseRawComment(new td.MinimalSourceFile(full, absolute(path)), project.files).content;
   };
   const add = (parent, path, title, content) => {
     const page = new td.DocumentReflection(title, parent, content, {});
@@ -128,6 +130,14 @@ function findExport(project, file, label) {
     const found = module.children.find(({ name, sources }) => label === `\`${name}\`` && sources[0].fileName === file);
     if (found) return `${module.name}!${found.name}`;
   }
+}
+
+/** Links each code span that names an export. The page has no such links itself, because the package has no sources. */
+function linkExports(project, text) {
+  return text.replace(/`(\w+)`/g, (span, name) => {
+    const module = project.children.find(({ children }) => children.some((each) => each.name === name));
+    return module ? `{@linkcode ${module.name}!${name} | ${name}}` : span;
+  });
 }
 
 /** Groups an entry point's exports by its sections, such as `// --- Keys: docs/guide/keys.md ---`. Returns the topics. */

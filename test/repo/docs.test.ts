@@ -95,6 +95,14 @@ describe("documents", () => {
     }
   });
 
+  test("the API reference names only what the API has, and does not link to sources, which the package lacks", () => {
+    const page = read("docs/reference/api.md");
+    expect(page).not.toContain("src/");
+    const words = new Set(readdirSync("api").flatMap((report) => read(`api/${report}`).match(/\w+/g)!));
+    const names = [...page.matchAll(/`(\w+)`/g)].map(([, name]) => name!);
+    expect(names.filter((name) => !words.has(name))).toEqual([]);
+  });
+
   test("the table of metrics is up to date: `npm run docs:metrics` updates it", () => {
     expect(read(METRICS_PAGE)).toBe(metricsText());
   });
