@@ -31,7 +31,7 @@ import { type Block, isInValueLog, LARGE_RECORD, Packer, Unpacker } from "./bloc
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { DescriptorRetry } from "./descriptor-retry.ts";
 import { KeyspaceChecksum, mainOf, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
-import { firstPair, readAhead } from "./read-ahead.ts";
+import { firstPair, nextPairs, readAhead } from "./read-ahead.ts";
 import { flushMemtable } from "./reclaim.ts";
 import { RecordingWriter } from "./recording-writer.ts";
 import { MANY_RECORDS } from "./replacement-list.ts";
@@ -48,8 +48,9 @@ import type { Pace } from "./value-upkeep.ts";
 
 /** The size of a write batch when a state is created. */
 const CREATE_BATCH_BYTES = 1 << 20;
-/** How many records `readAhead` reads at once. The iterator itself limits their bytes. */
+/** How many records `readAhead` reads at once, and about how many bytes. */
 const READ_AHEAD_RECORDS = 1_000;
+const READ_AHEAD_BYTES = 256 << 10;
 /** The memory that a buffered write needs besides its key and value. */
 const WRITE_OVERHEAD_BYTES = 64;
 /** The keys of all revisions. */
@@ -331,7 +332,7 @@ export class StateBackend {
         return ahead;
       }
     }
-    record ??= this.#cache.getRevision(main, sub);
+    record ??= this.#cache.getRevision(main, sub, fillCache);
     if (record === undefined) {
       record = this.#storedRevision(main, sub, fillCache) ?? ABSENT;
       if (fillCache) this.#cache.setRevision(main, sub, record);
@@ -363,7 +364,7 @@ export class StateBackend {
     const iterator = (pin?.snapshot ?? this.#database).iterate({ gte });
     const unpacker = new Unpacker();
     try {
-      for (const [at, stored] of await iterator.next(READ_AHEAD_RECORDS)) {
+      for (const [at, stored] of await nextPairs(iterator, READ_AHEAD_RECORDS, READ_AHEAD_BYTES)) {
         // The caller handles everything found in memory as one slice, so keep that short.
         if (ahead.size >= READ_AHEAD_RECORDS || at[0] !== REVISION_SPACE) break;
         if (openRecord(at, stored, this.#checksum) === undefined) continue;
