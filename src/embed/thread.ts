@@ -13,6 +13,7 @@ import { onceAborted } from "../base/abort.ts";
 import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
+import { StoredKeyValue } from "../client/kv.ts";
 import type { Timer } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import { NodeClock } from "../platform/node/clock.ts";
@@ -320,6 +321,7 @@ class MemberThread implements LocalReplica {
       memberId: facts.id,
       clock: new NodeClock(),
       send,
+      convert: (kv) => new StoredKeyValue(kv),
       maxBytes: processLimits().portRequestsBytes,
     });
     const stopped = deferred<StoreError | undefined>();
