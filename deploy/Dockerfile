@@ -9,7 +9,7 @@ RUN npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
 
 FROM node:22-bookworm-slim
 ENV NODE_ENV=production
-# Saves 30 to 40 MB (docs/reference/benchmarks.md).
+# Saves 30 to 40 MB (docs/reference/performance.md#settings-that-save-memory).
 ENV MALLOC_ARENA_MAX=2
 WORKDIR /quorate
 COPY --from=build /quorate/package.json ./
