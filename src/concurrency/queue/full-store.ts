@@ -4,7 +4,8 @@
  */
 import type { WaitingJob } from "./backlog.ts";
 import type { RunOutcome } from "./job-run.ts";
-import { isSuspect, rankOf } from "./ranks.ts";
+import { rankOf } from "./ranks.ts";
+import { isSuspect } from "./suspects.ts";
 
 /** The ids take memory. If so many jobs fail, the next ones would probably fail too. */
 const UNFINISHED_MAX = 1_024;

@@ -4,6 +4,7 @@
  */
 import type { Random } from "../../platform/random.ts";
 import type { WaitingJob } from "./backlog.ts";
+import { isSuspect } from "./suspects.ts";
 
 const RANK_MS = 25;
 /** A job that was claimable for this long goes first. Otherwise the jobs of a busy worker would starve. */
@@ -15,12 +16,6 @@ const OVERDUE_MS = 1_000;
 const COLLISION_MS = 1_000;
 /** Rank 0 may claim from a read of this age. Other ranks need a new read, because rank 0 has probably claimed the job. */
 const PAGE_AGE_MS = 250;
-/** A job with this many losses may be one that kills its process. */
-const SUSPECT_LOSSES = 2;
-
-export function isSuspect({ losses }: Pick<WaitingJob, "losses">): boolean {
-  return losses >= SUSPECT_LOSSES;
-}
 
 /** `index` is the place of the worker among all `count` workers. */
 export function rankOf({ hash }: Pick<WaitingJob, "hash">, index: number, count: number): number {
@@ -38,7 +33,7 @@ export interface Situation {
   /** If set, it orders the claimable jobs. */
   readonly random?: Random | undefined;
   /** The jobs that this worker is running, by id. */
-  readonly running: ReadonlyMap<string, { readonly isSuspect: boolean }>;
+  readonly running: ReadonlyMap<string, unknown>;
   readonly count: number;
 }
 
@@ -48,20 +43,15 @@ export interface Choice {
   readonly waitMs: number;
 }
 
-/**
- * Chooses up to `count` jobs. A worker runs only one suspect at a time. So a job that kills its process cannot take the
- * same healthy jobs along until they have failed too.
- */
+/** Chooses up to `count` jobs, of which at most one is a suspect. */
 export function choose(page: Iterable<WaitingJob>, situation: Situation): Choice {
   const { now, wallNow, pageAge, random, running, count } = situation;
-  let hasSuspect = false;
-  for (const run of running.values()) hasSuspect ||= run.isSuspect;
   const overdueMs = now - situation.collidedAt < COLLISION_MS ? Infinity : OVERDUE_MS;
   let waitMs = Infinity;
   const claimable: { readonly job: WaitingJob; readonly priority: number }[] = [];
   for (const job of page) {
     // An id can come back while its last run still waits for a response.
-    if (running.has(job.id) || (hasSuspect && isSuspect(job))) continue;
+    if (running.has(job.id)) continue;
     const rank = situation.rankOf(job);
     const dueInMs = job.folder === "delayed" ? job.time - wallNow : -Infinity;
     const claimableInMs = Math.max(job.seenAt - now, dueInMs) + rank * RANK_MS;
@@ -72,6 +62,7 @@ export function choose(page: Iterable<WaitingJob>, situation: Situation): Choice
   }
   claimable.sort((a, b) => a.priority - b.priority || a.job.time - b.job.time);
   const chosen = new Map<string, WaitingJob>();
+  let hasSuspect = false;
   for (const { job } of claimable) {
     if (chosen.size === count) break;
     if (hasSuspect && isSuspect(job)) continue;

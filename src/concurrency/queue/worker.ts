@@ -11,9 +11,10 @@ import { UnclaimedRuns } from "./full-store.ts";
 import type { QueueHost, WorkerHost } from "./host.ts";
 import { type Handler, JobRun } from "./job-run.ts";
 import { requeueOrphans } from "./orphans.ts";
-import { type Choice, choose, isSuspect, rankOf } from "./ranks.ts";
+import { type Choice, choose, rankOf } from "./ranks.ts";
 import { type Registration, register } from "./registration.ts";
 import { requeue } from "./requeue.ts";
+import { isSuspect, type RunningSuspects, suspectsOf } from "./suspects.ts";
 import { watchFolder } from "./wake-ups.ts";
 
 /** How long a stopping worker lets its jobs run before it aborts their signals. */
@@ -24,12 +25,6 @@ export interface WorkerOptions<T> extends Handler<T> {
   readonly ttl: number;
 }
 
-interface Run {
-  readonly isSuspect: boolean;
-  /** Never rejects. */
-  readonly ended: Promise<void>;
-}
-
 export class QueueWorker<T> {
   readonly #host: WorkerHost;
   readonly #options: WorkerOptions<T>;
@@ -38,8 +33,9 @@ export class QueueWorker<T> {
   readonly #interrupted = new Cancellation();
   readonly #backlog: Backlog;
   readonly #unclaimed = new UnclaimedRuns();
-  /** By the id of the job. */
-  readonly #runs = new Map<string, Run>();
+  readonly #suspects: RunningSuspects;
+  /** The ends of the runs, by the id of the job. They never reject. */
+  readonly #runs = new Map<string, Promise<void>>();
   /** The ends of earlier sessions. */
   #retired: Promise<unknown> | undefined;
   #registration: Registration | undefined;
@@ -57,6 +53,7 @@ export class QueueWorker<T> {
     this.#options = options;
     this.#context = new ClientCallContext(host.client, { signal: options.signal });
     this.#backlog = new Backlog(host);
+    this.#suspects = suspectsOf(host.client);
   }
 
   async run(): Promise<void> {
@@ -139,9 +136,7 @@ export class QueueWorker<T> {
   #retire(): void {
     const session = this.#registration?.session;
     this.#registration = undefined;
-    const closed = Promise.all([...this.#runs.values()].map(({ ended }) => ended)).then(() =>
-      session?.[Symbol.asyncDispose](),
-    );
+    const closed = Promise.all(this.#runs.values()).then(() => session?.[Symbol.asyncDispose]());
     this.#retired = Promise.all([this.#retired, closed]).then(() => {});
   }
 
@@ -164,13 +159,20 @@ export class QueueWorker<T> {
     if (!mayStart || this.#runs.size >= this.#options.concurrency) return Infinity;
     let { jobs, waitMs } = this.#choose(this.#host.client.host.clock.now() - backlog.readAt);
     if (jobs.length === 0 && (backlog.isStale || waitMs <= 0)) {
-      await backlog.read(this.#context, (job) => !this.#isFull || this.#unclaimed.allows(job, index, count));
+      await backlog.read(this.#context, this.#allowedJobs());
       ({ jobs, waitMs } = this.#choose("new"));
     }
     if (jobs.length === 0) return backlog.isStale ? 0 : waitMs;
     this.#context.throwIfEnded();
     backlog.remove(jobs);
-    const taken = await (this.#isFull ? this.#runUnclaimed(jobs) : this.#claimAndRun(jobs));
+    const starting = this.#isFull ? this.#runUnclaimed(jobs) : this.#claimAndRun(jobs);
+    const suspect = jobs.find(isSuspect);
+    if (suspect !== undefined)
+      this.#suspects.add(
+        this.#findSuspects,
+        starting.then(() => this.#runs.get(suspect.id)),
+      );
+    const taken = await starting;
     if (taken === jobs.length) return 0;
     // Other workers are ahead of this page.
     backlog.invalidate();
@@ -178,10 +180,22 @@ export class QueueWorker<T> {
     return 0;
   }
 
+  #allowedJobs(): (job: WaitingJob) => boolean {
+    const [index, count] = [this.#index, this.#workers.length];
+    return (job) =>
+      this.#isFull ? this.#unclaimed.allows(job, index, count) : this.#suspects.allows(job, this.#findSuspects);
+  }
+
+  /** The reads may have gone past the suspects that had to wait. */
+  readonly #findSuspects = (): void => {
+    this.#backlog.rewind();
+    this.#wake();
+  };
+
   #choose(pageAge: number | "new"): Choice {
     const { clock, random } = this.#host.client.host;
     const [index, count] = [this.#index, this.#workers.length];
-    const page = [...this.#backlog.jobs].filter((job) => !this.#isFull || this.#unclaimed.allows(job, index, count));
+    const page = [...this.#backlog.jobs].filter(this.#allowedJobs());
     return choose(page, {
       now: clock.now(),
       wallNow: clock.wallNow(),
@@ -231,6 +245,6 @@ export class QueueWorker<T> {
       this.#runs.delete(job.id);
       this.#wake();
     });
-    this.#runs.set(job.id, { isSuspect: isSuspect(job), ended });
+    this.#runs.set(job.id, ended);
   }
 }

@@ -235,7 +235,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "claims-running-id",
     "a worker claims an id that it is running",
-    { in: "choose", find: "running.has(job.id) ||", replace: "" },
+    { in: "choose", find: "running.has(job.id)", replace: "false" },
     "does not claim an id again",
   ),
   underFaults("finish-unfenced", "a worker commits a job that it has lost", {
@@ -336,6 +336,30 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "jobs with two losses run together",
     { in: "isSuspect", find: "losses >= SUSPECT_LOSSES", replace: "false" },
     "fails alone",
+  ),
+  worker(
+    "suspects-by-queue",
+    "jobs with two losses run together if their queues differ",
+    { in: "suspectsOf", find: "suspectsByClient.get(closed) ??", replace: "" },
+    "no job of another queue",
+  ),
+  worker(
+    "suspects-deadlock",
+    "a job with two losses holds back one of another queue for ever",
+    { in: "RunningSuspects.allows", find: "OTHERS_WAIT_MS", replace: "Infinity" },
+    "for ten minutes",
+  ),
+  worker(
+    "suspects-hide",
+    "jobs with two losses hide those behind them",
+    { in: "QueueWorker.#startJobs", find: "this.#allowedJobs()", replace: "() => true" },
+    "one after the other",
+  ),
+  worker(
+    "suspects-not-woken",
+    "a job with two losses waits for the next rescan",
+    { in: "RunningSuspects.allows", find: "waiters.add(worker);", replace: "" },
+    "one after the other",
   ),
   worker(
     "endless-losses",

@@ -4,7 +4,7 @@ import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { WaitingJob } from "../../../src/concurrency/queue/backlog.ts";
 import { waitingValue } from "../../../src/concurrency/queue/format.ts";
 import { choose } from "../../../src/concurrency/queue/ranks.ts";
-import { type Job, op, StoreError, withLock } from "../../../src/index.ts";
+import { type Job, op, Queue, StoreError, withLock } from "../../../src/index.ts";
 import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { RangeRequest, Request } from "../../../src/protocol/requests.ts";
 import { lostResponse, openQueues, untilAborted, writes } from "../../support/queues.ts";
@@ -217,6 +217,81 @@ describe("a lost worker", () => {
     }
     expect(await failed()).toMatchObject([{ id: "a killer", attempts: 0, error: expect.stringContaining("5 times") }]);
     expect([runs.filter(({ id }) => id === "a killer").length, await counts()]).toEqual([5, { ...NONE, failed: 1 }]);
+  });
+
+  test("a job that kills its process takes no job of another queue along", async () => {
+    const { stage, client, add, start, runFor, failed } = await openQueues();
+    const exports = new Queue(client, "exports");
+    await add("a killer");
+    await stage.settle(exports.add("healthy"));
+    for (let restarts = 0; restarts < 6; restarts++) {
+      const web = await start();
+      const forEver = () => new Promise(() => {});
+      const kill = () => web.sleep(100).then(() => web.host.kill("process"));
+      web.work(() => kill().then(forEver), { ttl: 2 });
+      const run = () => web.sleep(1_000).then(() => (web.host.up ? undefined : forEver()));
+      web.work(run, { ttl: 2 }, new Queue(web.client, "exports"));
+      await runFor(6_000);
+    }
+    expect([await failed(), await stage.settle(exports.counts())]).toMatchObject([[{ id: "a killer" }], NONE]);
+  });
+
+  /** Jobs that have lost two workers, ahead of all others. */
+  function addSuspects({ stage, client }: Awaited<ReturnType<typeof openQueues>>, ids: readonly string[], queue = "q") {
+    const value = waitingValue({ attempts: 0, losses: 2 });
+    const puts = (id: string) => [
+      op.put(`${queue}/data/${id}`, "1"),
+      op.put(`${queue}/ready/0000000000000001/${id}`, value),
+    ];
+    return stage.settle(
+      Promise.all(
+        ids.map((id) =>
+          client
+            .txn()
+            .then(...puts(id))
+            .commit(),
+        ),
+      ),
+    );
+  }
+
+  test("jobs with two losses run one after the other, and do not hide the jobs behind them", async () => {
+    const queues = await openQueues();
+    const { add, start, runFor, runs } = queues;
+    await addSuspects(queues, named(300));
+    await add("healthy");
+    const web = await start();
+    web.work(() => web.sleep(1_000), { concurrency: 8 });
+    await runFor(3_900);
+    expect(runs.map(({ id }) => id)).toEqual(["job0000", "healthy", "job0001", "job0002", "job0003"]);
+  });
+
+  test("a job with two losses holds back one of another queue for ten minutes, as it may wait for that", async () => {
+    const queues = await openQueues();
+    const { start, runFor, runs } = queues;
+    await addSuspects(queues, ["first parent", "second parent"]);
+    await addSuspects(queues, ["child"], "children");
+    const web = await start();
+    web.work(untilAborted, { concurrency: 2 });
+    await runFor(1_000);
+    web.work(undefined, {}, new Queue(web.client, "children"));
+    await runFor(610_000);
+    expect(runs.map(({ id, at }) => [id, Math.floor((at - runs[0]!.at) / 60_000)])).toEqual([
+      ["first parent", 0],
+      ["child", 10],
+    ]);
+  });
+
+  test("a job with two losses that another worker gets does not hold back the next one", async () => {
+    const queues = await openQueues();
+    const { client, start, runFor, runs } = queues;
+    await addSuspects(queues, ["a", "b"]);
+    const web = await start();
+    web.fault = (request, send) =>
+      isClaim(request) ? client.delete("q/ready/0000000000000001/a").then(send) : undefined;
+    web.work();
+    await runFor(1_000);
+    expect(runs.map(({ id }) => id)).toEqual(["b"]);
   });
 
   test("only losses in a row count", async () => {

@@ -1,0 +1,57 @@
+/**
+ * A *suspect* is a job that may be one that kills its process. A client runs only one at a time, in all its queues. So such
+ * a job cannot take the same healthy jobs along until they have failed too.
+ */
+import type { ClientView } from "../../client/namespace.ts";
+import type { Clock } from "../../platform/clock.ts";
+import type { JobState } from "./format.ts";
+
+const SUSPECT_LOSSES = 2;
+/** A suspect holds back those of other workers only for this long, because it may be waiting for one of them. */
+const OTHERS_WAIT_MS = 600_000;
+
+export function isSuspect({ losses }: Pick<JobState, "losses">): boolean {
+  return losses >= SUSPECT_LOSSES;
+}
+
+/** A worker. It is called when a suspect that has held it back has ended. */
+type Worker = () => void;
+
+/** The suspects that a client's workers are claiming or running. */
+export class RunningSuspects {
+  readonly #clock: Clock;
+  readonly #runs = new Map<Worker, { readonly since: number; readonly waiters: Set<Worker> }>();
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  allows(job: JobState, worker: Worker): boolean {
+    if (!isSuspect(job)) return true;
+    for (const [owner, { since, waiters }] of this.#runs) {
+      if (owner !== worker && this.#clock.now() - since >= OTHERS_WAIT_MS) continue;
+      waiters.add(worker);
+      return false;
+    }
+    return true;
+  }
+
+  add(worker: Worker, ended: Promise<unknown>): void {
+    const waiters = new Set<Worker>();
+    this.#runs.set(worker, { since: this.#clock.now(), waiters });
+    const remove = (): void => {
+      this.#runs.delete(worker);
+      for (const waiter of waiters) waiter();
+    };
+    ended.then(remove, remove);
+  }
+}
+
+/** The key is `host.closed`, which a client shares with its namespaces. */
+const suspectsByClient = new WeakMap<object, RunningSuspects>();
+
+export function suspectsOf({ host: { closed, clock } }: ClientView): RunningSuspects {
+  const suspects = suspectsByClient.get(closed) ?? new RunningSuspects(clock);
+  suspectsByClient.set(closed, suspects);
+  return suspects;
+}
