@@ -12,7 +12,7 @@ import type { RangeRequest, Request } from "../protocol/requests.ts";
 import type { PutResult, RangeResult, Response, ResultOf } from "../protocol/responses.ts";
 import { pagesOf } from "../transport/pagination.ts";
 import type { Priority } from "./admission.ts";
-import { resolveFences } from "./fence.ts";
+import { resolveKeys } from "./bound-keys.ts";
 import type { QueueMetrics } from "./job-metrics.ts";
 import {
   CALL_OPTIONS,
@@ -298,7 +298,7 @@ export abstract class Keys {
   txn(options: RequestOptions = {}): Txn {
     check(CALL_OPTIONS, options);
     return new Txn((txn, { signal, timeoutMs = options.timeoutMs }) => {
-      const request = resolveFences(this.host.prefix, txn);
+      const request = resolveKeys(this.host.prefix, txn);
       return withEitherSignal(options.signal, signal, (either) => this.request(request, { signal: either, timeoutMs }));
     });
   }

@@ -3,7 +3,7 @@ import { malformedRequest, StoreError } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 import { check, object, positive, type Schema, textOrBytes } from "../base/validate.ts";
-import { fenceIn } from "../client/fence.ts";
+import { boundTo } from "../client/bound-keys.ts";
 import {
   bytesOf,
   CALL_OPTIONS,
@@ -171,7 +171,7 @@ export class Election extends Printable {
   isLeader(): Compare {
     const { fencingToken } = this;
     if (fencingToken === undefined) throw new StoreError("ELECTION_NOT_LEADER");
-    return fenceIn(this.session.client.host.prefix, createdAt(this.key, fencingToken));
+    return boundTo(this.session.client.host.prefix, createdAt(this.key, fencingToken));
   }
 
   /**

@@ -5,7 +5,7 @@ import { forCaller, malformedRequest, messageOf, StoreError, throwForCaller } fr
 import type { Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
 import { check, type Fields, func, object, positive, type Schema, seconds, textOrBytes } from "../base/validate.ts";
-import { fenceIn } from "../client/fence.ts";
+import { boundTo } from "../client/bound-keys.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
 import { rejectYielding } from "../client/loops.ts";
@@ -199,7 +199,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
    */
   readonly isOwner = (): Condition => {
     const { prefix } = this.session.client.host;
-    const conditions = this.#holder.queueKeys.map(({ key }) => fenceIn(prefix, createdAt(key, this.token)));
+    const conditions = this.#holder.queueKeys.map(({ key }) => boundTo(prefix, createdAt(key, this.token)));
     return (this.#hasNameArray ? conditions : conditions[0]) as Condition;
   };
 

@@ -3,7 +3,7 @@ import { StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 import { check } from "../base/validate.ts";
-import { fenceIn } from "../client/fence.ts";
+import { boundTo } from "../client/bound-keys.ts";
 import { CALL_OPTIONS } from "../client/kv.ts";
 import { createdAt } from "../lock-queue/queue.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
@@ -128,7 +128,7 @@ export class Mutex extends Printable {
   isOwner(): Compare {
     const { fencingToken } = this;
     if (fencingToken === undefined) throw new StoreError("LOCK_RELEASED");
-    return fenceIn(this.session.client.host.prefix, createdAt(this.key, fencingToken));
+    return boundTo(this.session.client.host.prefix, createdAt(this.key, fencingToken));
   }
 
   #enter(options: WaitOptions, waits: boolean): Promise<boolean> {

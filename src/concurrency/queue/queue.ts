@@ -15,7 +15,8 @@ import {
   signal,
   text,
 } from "../../base/validate.ts";
-import { bytesOf, CALL, CALL_OPTIONS, type RequestOptions } from "../../client/kv.ts";
+import { boundTo } from "../../client/bound-keys.ts";
+import { bytesOf, CALL, CALL_OPTIONS, putRequest, type RequestOptions } from "../../client/kv.ts";
 import type { ClientView } from "../../client/namespace.ts";
 import { compare, type Op, op } from "../../client/txn.ts";
 import { eagerReader, type StandardSchemaV1, type Validated } from "../../client/value-schema.ts";
@@ -82,7 +83,7 @@ interface DataKey {
  * await mails.work(({ data, signal }) => send(data.to, signal), { concurrency: 4, signal });
  */
 export class Queue<T = unknown, Input = T> {
-  /** Operations for a transaction, for `commitAndRelease`, or for the `commit` of a job. Use them in the queue's namespace. */
+  /** Operations for a transaction, for `commitAndRelease`, or for the `commit` of a job. A transaction's namespace must contain the queue. */
   readonly op: {
     /**
      * Like `Queue.add`, as a part of a transaction. In its result, `succeeded` says whether the job was added. It throws
@@ -150,8 +151,12 @@ export class Queue<T = unknown, Input = T> {
     const [key, value, now] = [format.dataKey(id), jsonOfData(data), client.host.clock.wallNow()];
     const indexKey =
       delayMs > 0 ? format.timedKey("delayed", Math.ceil(now + delayMs), id) : format.timedKey("ready", now, id);
-    const puts = [op.put(key, value), op.put(indexKey, waitingValue({ attempts: 0, losses: 0 }))];
-    const add = op.txn([compare.version(key, "=", 0)], puts);
+    const { prefix } = client.host;
+    const put = (key: Uint8Array, value: string | Uint8Array): Op => ({
+      request: boundTo(prefix, putRequest(key, value, {})),
+    });
+    const puts = [put(key, value), put(indexKey, waitingValue({ attempts: 0, losses: 0 }))];
+    const add = op.txn([boundTo(prefix, compare.version(key, "=", 0))], puts);
     return { id, add, validated: this.#read({ key, value, modRevision: 0 }) };
   }
 

@@ -114,14 +114,14 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   concurrency(
     "fence-namespace",
     "a fence is always false in another namespace",
-    { in: "resolveFence", find: "equalBytes(lockPrefix, prefix)", replace: "true" },
+    { in: "resolveKey", find: "equalBytes(ownPrefix, prefix)", replace: "true" },
     "namespace-fence",
     "is rejected in any other",
   ),
   concurrency(
     "fence-nested",
     "the fence of a nested transaction is always false in another namespace",
-    { in: "resolveFences", find: 'op.kind === "txn"', replace: "false" },
+    { in: "resolveKeys", find: 'op.kind === "txn"', replace: "false" },
     "namespace-fence",
     "works in each namespace",
   ),

@@ -127,8 +127,14 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "no-deduplication",
     "an id does not deduplicate",
-    { in: "Queue.#prepare", find: '[compare.version(key, "=", 0)]', replace: "[]" },
+    { in: "Queue.#prepare", find: '[boundTo(prefix, compare.version(key, "=", 0))]', replace: "[]" },
     "an id deduplicates",
+  ),
+  queue(
+    "add-namespace",
+    "a job lands in the namespace of its transaction, where no worker looks",
+    { in: "resolveKeys", find: 'op.kind === "put"', replace: "false" },
+    "another namespace",
   ),
   queue(
     "large-data",

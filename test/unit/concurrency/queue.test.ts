@@ -46,6 +46,20 @@ describe("add", () => {
     expect([results[1].succeeded, await counts()]).toEqual([true, { ...NONE, ready: 1, delayed: 1 }]);
   });
 
+  test("never puts a job into another namespace than that of its queue", async () => {
+    const { stage, client, queue, keys } = await openQueues();
+    const [ada, bob] = [client.namespace("ada/"), client.namespace("bob/")];
+    const mails = new Queue(ada, "q");
+    await stage.settle(withLock(client, "lock", ({ commitAndRelease }) => commitAndRelease(mails.op.add(1))));
+    await stage.settle(ada.txn().then(new Queue(client, "ada/q").op.add(2)).commit());
+    expect(await stage.settle(mails.counts())).toEqual({ ...NONE, ready: 2 });
+    for (const outside of [mails, queue]) {
+      const txn = bob.txn().then(op.put("invoice", ""), outside.op.add(3));
+      await expect(stage.settle(txn.commit())).rejects.toMatchObject({ code: "INVALID_REQUEST", outcome: "rejected" });
+    }
+    expect([await keys("q/"), await keys("bob/")]).toEqual([[], []]);
+  });
+
   test("rejects data that is invalid or too large, and changes nothing", async () => {
     const { stage, client, queue, keys } = await openQueues();
     const typed = new Queue(client, "q", v.object({ at: v.date() }));
