@@ -12,7 +12,7 @@ export function registerStatus(program: QuorateCommand): void {
   program
     .subcommand("status", "list the members and spares with their addresses and roles")
     .examples("$ quorate status")
-    .addHelpText("after", "\nExits with code 1 if a member does not respond, or the start of the cluster waits.")
+    .addHelpText("after", "\nExits with code 1 if a member does not respond, or a start waits.")
     .run(async (globals) => {
       await withClient(globals, async (client, call) => {
         await requireRunning(client, globals.endpoints, call);

@@ -72,7 +72,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     "outvotes-refused-voter",
     "a refused copy elects a voter that has got no answers",
     { in: "verdictOf", find: "voter.isRefused", replace: "false" },
-    "a copy of .* is refused",
+    "refusal of one voter",
   ),
   rollback(
     "forgets-refusal",
@@ -138,6 +138,6 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
     "hurries-slow-leader",
     "a slow target hides the leader from a copy",
     { in: "Sender.#offer", find: "ANSWER_CALLS *", replace: "0 *" },
-    "a copy of .* is refused",
+    "does not hide the leader",
   ),
 ];
