@@ -261,6 +261,7 @@ test("the backups have a renewal that follows the checkpoint of another key", as
   await service.loseDisks();
   await service.run(150_000);
   await service.recover();
+  expect(await service.keys()).toContain("renewed");
   expect(await service.left("renewed")).toBeGreaterThan(100);
 });
 
