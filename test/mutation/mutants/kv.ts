@@ -48,6 +48,18 @@ export const KV_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/kv/key-index.test.ts", name: "holds thousands of keys" },
   },
   {
+    id: "k-range-in-stored-order",
+    what: "a range returns its keys in the order in which it has read them",
+    edits: [{ in: "RecordList.#read", find: "results[at]", replace: "results[i]" }],
+    probe: { kind: "rule", file: "test/unit/kv/record-list.test.ts", name: "returns them in its own" },
+  },
+  {
+    id: "k-long-result-cached",
+    what: "a long result evicts all other values from the cache",
+    edits: [{ in: "RecordList.#read", find: "this.#bytes > CACHED_BYTES_MAX", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/kv/record-list.test.ts", name: "are cached" },
+  },
+  {
     id: "k-watch-misses-a-delete",
     catalogue: ["B52"],
     what: "a compaction at the revision of a delete drops it, though a watch may still start there",
