@@ -175,8 +175,10 @@ test("a new value does not overwrite the key of the process that replaced this o
   const { client } = await member();
   await using old = await putEphemeral(client, "services/7", "old");
   await using now = await putEphemeral(client, "services/7", "new");
-  expect(await failure(old.set("older"))).toMatchObject({ code: "SESSION_LOST", outcome: "rejected" });
+  // The watch may report the loss while this write is in flight. Its outcome is then unknown.
+  expect(await failure(old.set("older"))).toMatchObject({ code: "SESSION_LOST" });
   expect(old.signal.aborted).toBe(true);
+  expect(await failure(old.set("oldest"))).toMatchObject({ code: "SESSION_LOST", outcome: "rejected" });
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("new");
   await now.set("newer");
   expect((await client.get("services/7")).kvs[0]?.text()).toBe("newer");
