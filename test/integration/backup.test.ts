@@ -244,7 +244,7 @@ test("a restored cluster does not start with the old URL, and starts with a new 
 test.each([false, true])("a stop says so if its writes are in no backup (thread: %s)", async (thread) => {
   const root = temporaryDir();
   const backup = { url: `file:${root}/volume/target` };
-  // Both stops try to upload until their time is up.
+  // The stop tries to upload until its time is up.
   const options = { dir: join(root, "data"), thread, log: silent, backup, autopilot: { closeTimeoutMs: 500 } };
   const node = await Node.open(options);
   await node.ready();
@@ -254,6 +254,9 @@ test.each([false, true])("a stop says so if its writes are in no backup (thread:
   await node.client().put("key", "1");
   await node.close();
   expect(await node.closed).toMatchObject({ code: "BACKUP_INCOMPLETE" });
+  // Without a seal, the next start waits for the target. The write is only on the disk.
+  rmSync(`${root}/volume`);
+  renameSync(`${root}/unmounted`, `${root}/volume`);
   await using next = await Node.open(options);
   expect(await next.client().getText("key")).toBe("1");
 });
