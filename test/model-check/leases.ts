@@ -118,8 +118,9 @@ class TurnClock implements Clock {
     return this.time;
   }
 
+  /** Members share no time in this model, so their wall clocks measure no stop. ttl-stops.test.ts covers that. */
   wallNow(): number {
-    return this.time;
+    return 1;
   }
 
   after(ms: number, callback: () => void): Timer {
@@ -272,6 +273,10 @@ class Member implements Live<Input & Moment, Output> {
       [...this.#readers].map(({ name, round }) => `${name} ${this.#rounds - round}`).sort(),
       this.#holders,
       this.#preparations,
+      // The state hash does not cover these.
+      this.#machine.timestamps.last,
+      this.#machine.timestamps.inherited,
+      this.#machine.lessor.lastSlot,
     ];
     const text = `${this.#clock} ${print(parts, WITHOUT)}`;
     // Two states are the same if all their times are equally long ago.
@@ -414,7 +419,18 @@ class Member implements Live<Input & Moment, Output> {
  * Fields that do not affect future behaviour: the expirer's options, what the state hash covers, counters, and request
  * ids, which follow from their log positions.
  */
-const WITHOUT = ["_options_", "_lessor_", "requestedAt", "renew", "_failed", "ref", "data", "nextRef", "_next"];
+const WITHOUT = [
+  "_options_",
+  "_lessor_",
+  "requestedAt",
+  "renew",
+  "_failed",
+  "ref",
+  "data",
+  "nextRef",
+  "_next",
+  "_offset_",
+];
 
 const softOf = (member: number, inTerm: number, leader: number): SoftState => ({
   role: leader === member ? "leader" : "follower",

@@ -35,7 +35,8 @@ test("mirror carries a backlog, a counter and a spent limit to etcd, and each jo
   const [old, fresh] = [node.client(), await openClient({ endpoints: etcd.endpoints })];
   Object.assign(old.host, { warn() {} });
   const [from, to, limit] = [new Queue(old, "q"), new Queue(fresh, "q"), { limit: 1, windowMs: 600_000 }];
-  const ids = ["fails", "commits", "running", "ready"];
+  // Jobs of the same millisecond run in the order of their ids.
+  const ids = ["commits", "fails", "running", "waiting"];
   for (const id of ids) await from.add(0, { id });
   await from.add(0, { id: "delayed", delayMs: 1_000 });
   await Promise.all([increment(old, "counter", { by: 50 }), rateLimit(old, "rate", limit)]);
