@@ -31,8 +31,9 @@ export class RecordList {
 
   /** `bytes` is about the size of the record. */
   add(main: number, sub: number, bytes: number): void {
-    this.mains.push(main);
-    this.subs.push(sub);
+    // The index computes them as floats. As arrays of small integers, V8 reads them without allocating.
+    this.mains.push(Math.trunc(main));
+    this.subs.push(Math.trunc(sub));
     this.#bytes += bytes;
   }
 
@@ -63,8 +64,11 @@ export class RecordList {
 
   /** The positions in the list, by ascending revision. */
   *storedOrder(budget: Budget): Slices<readonly number[]> {
-    const bySub = yield* radixSort(this.subs, this.subs.map(positionOf), budget);
-    return yield* radixSort(this.mains, bySub, budget);
+    const { mains, subs } = this;
+    const positions = subs.map(positionOf);
+    // The tables of a radix sort would be larger than such a list, and one slice can sort it.
+    if (this.length <= RADIX) return positions.sort((a, b) => mains[a]! - mains[b]! || subs[a]! - subs[b]!);
+    return yield* radixSort(mains, yield* radixSort(subs, positions, budget), budget);
   }
 }
 

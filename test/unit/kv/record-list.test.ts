@@ -17,7 +17,7 @@ function finish<T>(start: (budget: Budget) => Slices<T>, steps: number): { resul
 
 test("orders any revisions, in slices of any size", () => {
   const main = fc.oneof(fc.nat(3), fc.nat(70_000), fc.maxSafeNat());
-  const revisions = fc.array(fc.tuple(main, fc.oneof(fc.nat(3), fc.nat())), { maxLength: 200, size: "max" });
+  const revisions = fc.array(fc.tuple(main, fc.oneof(fc.nat(3), fc.nat())), { maxLength: 600, size: "max" });
   fc.assert(
     fc.property(revisions, fc.integer({ min: 1, max: 50 }), (all, steps) => {
       const list = new RecordList();
