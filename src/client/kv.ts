@@ -153,11 +153,11 @@ export interface PutOptions {
   /** Keeps the current lease. The key must exist. */
   readonly ignoreLease?: boolean | undefined;
   /**
-   * The time to live in seconds. The key expires this long after its last put, and never earlier. No keep-alive is
-   * needed. Cannot be combined with `lease` or `ignoreLease`.
+   * The time to live in seconds. The key expires this long after its last put. No keep-alive is needed. A stop of the
+   * cluster counts, by the members' wall clocks. Cannot be combined with `lease` or `ignoreLease`.
    *
    * **The key can live much longer.** A planned handover of the leadership, as in a rolling deploy, adds only seconds.
-   * But after a crash of the leader, or a restart of the whole cluster, the TTL may start again, as in etcd. A long TTL
+   * But after a crash of the leader, the TTL may start again, as in etcd. A long TTL
    * resumes from its last checkpoint. So a key may never expire if these are more frequent than its TTL. If a value must
    * not be used after a certain time, such as a one-time code, store that time in the value and check it.
    *
