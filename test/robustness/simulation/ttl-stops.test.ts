@@ -117,7 +117,9 @@ class Service {
   }
 
   async leaseOf(key: string) {
-    return (await this.settle(this.client.get(key))).kvs[0]!.lease;
+    const { kvs } = await this.settle(this.client.get(key));
+    expect(kvs, `${key} has expired`).toHaveLength(1);
+    return kvs[0]!.lease;
   }
 
   async left(key: string) {
@@ -238,9 +240,9 @@ test.each([
 test("a recovery counts the age of the backups, which have the last renewal", async () => {
   const service = await new Service(1, THREE, true).start();
   await service.put("renewed", 300);
-  await service.run(180_000);
-  await service.put("code", 60);
-  await service.run(20_000);
+  await service.run(120_000);
+  await service.put("code", 100);
+  await service.run(80_000);
   await service.settle(service.client.lease.keepAliveOnce(await service.leaseOf("renewed")));
   await service.loseDisks();
   await service.run(150_000);
