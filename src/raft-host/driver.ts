@@ -506,7 +506,7 @@ export class Driver {
     this.#ticker = clock.after(dueAt - now, () => this.#onTimer());
   }
 
-  /** A time that stands still while the ticker is late. */
+  /** A time that does not advance while the ticker is late. */
   #withoutPauses(now: number): number {
     return Math.min(now, this.#tickerLateAt) - this.#pausedMs;
   }
