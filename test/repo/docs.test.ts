@@ -95,7 +95,12 @@ describe("documents", () => {
     }
   });
 
-  test("the API reference names only what the API has, and does not link to sources, which the package lacks", () => {
+  test("the reference does not link to sources or tests, which the package lacks", () => {
+    for (const page of PAGES.filter((page) => page.startsWith("docs/reference/")))
+      expect(read(page).match(/\]\([./]*(src|test|bench|scripts)\/.*?\)/g), page).toBeNull();
+  });
+
+  test("the API reference names only what the API has, and no source", () => {
     const page = read("docs/reference/api.md");
     expect(page).not.toContain("src/");
     const words = new Set(readdirSync("api").flatMap((report) => read(`api/${report}`).match(/\w+/g)!));

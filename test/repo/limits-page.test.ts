@@ -10,6 +10,70 @@ const PAGE = readFileSync("docs/reference/limits.md", "utf8");
 const UNITS: Record<string, number> = { "": 1, ms: 1, KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
 const SETTINGS = { ...DEFAULTS, quotaBackendBytes: LARGEST_LIMITS.quotas.diskBytes };
 
+/**
+ * The constant of each row that is no setting, and its file in src/. The key is the row's text up to its first comma or
+ * full stop. The page itself names no sources, because the package has none.
+ */
+const CONSTANTS: Record<string, readonly [name: string, file: string]> = {
+  "all compares and operations of a transaction": ["TXN_TOTAL_FACTOR", "kv/validate.ts"],
+  "depth of nested transactions": ["TXN_DEPTH_MAX", "protocol/msgpack.ts"],
+  "revisions at which a writing transaction reads ranges": ["TXN_REVISIONS_MAX", "kv/validate.ts"],
+  "results of a writing transaction": ["TXN_RESULT_BYTES", "state-machine/state-machine.ts"],
+  "keys and values in a response": ["RESPONSE_BYTES_MAX", "kv/result-limit.ts"],
+  "TTL of a lease": ["TTL_MAX", "protocol/requests.ts"],
+  "names in one lock": ["NAMES_MAX", "concurrency/lock-names.ts"],
+  "shards in a list of `withShards`": ["SHARDS_MAX", "concurrency/shard-list.ts"],
+  "names of these shards": ["SHARD_LIST_BYTES_MAX", "concurrency/shard-list.ts"],
+  "data of a job": ["DATA_BYTES_MAX", "concurrency/queue/queue.ts"],
+  "bytes in the id of a job": ["ID_BYTES_MAX", "concurrency/queue/queue.ts"],
+  "workers that a job loses in a row": ["LOSSES_MAX", "concurrency/queue/requeue.ts"],
+  "yields of a lock with several names": ["YIELDS_MAX", "concurrency/own-lease.ts"],
+  "runs of an `stm`": ["MAX_ATTEMPTS", "concurrency/stm.ts"],
+  "bytes in the name of a user or role": ["NAME_BYTES_MAX", "server/services/auth.ts"],
+  "bytes in a password": ["MAX_PASSWORD_BYTES", "platform/passwords.ts"],
+  "roles of a user": ["LIST_MAX", "server/services/auth.ts"],
+  "an auth token over WebSocket": ["LOGIN_BYTES_MAX", "transport/client-wire.ts"],
+  "headers of an HTTP/2 request": ["HEADER_BYTES_MAX", "transport/http2/connection.ts"],
+  "watchers of one watch stream": ["WATCHERS_MAX", "transport/watch-flow.ts"],
+  "writes in flight": ["maxPendingProposals", "raft-host/options.ts"],
+  "committed writes that wait to be applied": ["APPLY_BACKLOG_MAX", "raft-host/raft-host.ts"],
+  "time that such a write waits": ["APPLY_LAG_MS_MAX", "protocol/readiness.ts"],
+  "linearizable reads in flight": ["WAITERS_MAX", "raft-host/reads.ts"],
+  "calls that wait in the lock and election services": ["WAITING_MAX", "server/services/locks.ts"],
+  "requests that wait for the lock delay": ["HELD_MAX", "server/services/held-requests.ts"],
+  "snapshots that clients are saving": ["SESSIONS_MAX", "server/services/snapshot-sessions.ts"],
+  "password checks that wait for logins": ["LOGIN_HASHES_MAX", "server/auth/authenticator.ts"],
+  "connections on a port": ["SOCKETS_MAX", "transport/node/admission.ts"],
+  "unauthenticated connections": ["UNAUTHENTICATED_MAX", "transport/node/admission.ts"],
+  "seconds until a connection must authenticate": ["LOGIN_TICKS", "transport/node/admission.ts"],
+  learners: ["LEARNERS_MAX", "state-machine/members.ts"],
+  "links of a replica to the others": ["LINKS_MAX", "replica/links.ts"],
+  "client sessions": ["clients", "state-machine/client-sessions.ts"],
+  "results that are kept for retries": ["resultBytes", "state-machine/client-sessions.ts"],
+  "calls in flight": ["calls", "client/client.ts"],
+  "size of these calls": ["bytes", "client/client.ts"],
+  "calls in a queue": ["waitingCalls", "client/client.ts"],
+  "size of a queue": ["waitingBytes", "client/client.ts"],
+  "calls that wait for a connection or a retry": ["WAITING_MAX", "client/retry-loop.ts"],
+  "size of these waiting calls": ["WAITING_BYTES_MAX", "client/retry-loop.ts"],
+  "waiting calls of `increment` and `rateLimit`": ["WAITING_BYTES_MAX", "concurrency/counters/shared-update.ts"],
+  "time between two retries": ["TURN_MS", "client/retry-queue.ts"],
+};
+
+/** The same for the budgets, which are fields of the result of `limitsOf`. */
+const BUDGETS: Record<string, string> = {
+  "the key index": "memoryBytes",
+  "a member's writes in flight": "pendingWritesBytes",
+  "the result of a read": "readBytes",
+  "its keys and values": "responseBytes",
+  "a member's large reads in progress": "readsInProgressBytes",
+  "requests in flight": "portRequestsBytes",
+  "all queues of a client": "clientQueueBytes",
+  "all waiting lock calls": "waitingLocksBytes",
+  "unread events of all watches": "unreadEventsBytes",
+  "events of one revision for one watch": "revisionEventsBytes",
+};
+
 /** Reads "1,024" or "1.5 MiB". */
 function numberOf(text: string): number {
   const [digits, unit = ""] = text.replaceAll(",", "").split(" ");
@@ -27,23 +91,31 @@ function valuesIn(kind: string) {
   const tables = PAGE.split("\n\n").filter((block) => block.startsWith(`| ${kind} |`));
   if (tables.length === 0) throw new Error(`the page has no table "${kind}"`);
   return tables.flatMap((table) => {
-    const [headings, , ...rows] = table.split("\n").map((line) => line.split(" | ").slice(1, -1));
-    return rows.flatMap(([link, ...values]) => {
-      const name = /`(\w+)`/.exec(link!)![1]!;
-      const file = /src\/[^)]+/.exec(link!)?.[0];
-      return values.map((value, i) => ({ name, file, value, heading: headings![i + 1]! }));
+    const [headings, , ...rows] = table.split("\n").map((line) => line.slice("| ".length).split(" | ").slice(0, -1));
+    return rows.flatMap(([text, ...values]) => {
+      const label = text!.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, "$1").split(/[,.] /)[0]!;
+      return values.map((value, i) => ({ label, value, heading: headings![i + 1]! }));
     });
   });
 }
 
-test.each(valuesIn("limit"))("$name is $value", ({ name, file, value }) => {
-  if (file === undefined) expect(SETTINGS).toHaveProperty(name, numberOf(value));
-  else expect(constantOf(name, file)).toBe(numberOf(value));
+test.each(valuesIn("limit"))("$label is $value", ({ label, value }) => {
+  const setting = /^`(\w+)`:/.exec(label)?.[1];
+  if (setting !== undefined) return expect(SETTINGS).toHaveProperty(setting, numberOf(value));
+  const [name, file] = CONSTANTS[label] ?? expect.fail("add the row's constant to CONSTANTS");
+  expect(constantOf(name, `src/${file}`)).toBe(numberOf(value));
 });
 
-test.each(valuesIn("budget"))("$name is $value with a memory limit of $heading", ({ name, value, heading }) => {
+test.each(valuesIn("budget"))("$label is $value with a memory limit of $heading", ({ label, value, heading }) => {
   const limits = limitsOf({ memoryLimitBytes: numberOf(heading), isInThread: true });
+  const name = BUDGETS[label] ?? expect.fail("add the row's field to BUDGETS");
   expect({ ...limits, ...limits.quotas }).toHaveProperty(name, numberOf(value));
+});
+
+test("each constant and each budget has one row", () => {
+  const labels = valuesIn("limit").flatMap(({ label }) => (label.startsWith("`") ? [] : [label]));
+  expect(labels.toSorted()).toEqual(Object.keys(CONSTANTS).toSorted());
+  expect(new Set(valuesIn("budget").map(({ label }) => label))).toEqual(new Set(Object.keys(BUDGETS)));
 });
 
 test("the bandwidth carries what may be ahead of a heartbeat within an election timeout", () => {
