@@ -1,7 +1,7 @@
 /// <reference types="node" preserve="true" />
 /**
  * Deterministic simulation with fault injection. Start with {@link simulate}, which tests your application.
- * quorate's own robustness tests build on it: test/robustness/framework. Like `quorate`, it pulls in Node's types.
+ * quorate's own robustness tests build on it. Like `quorate`, it pulls in Node's types.
  * The exports that `simulate` does not need are marked as beta: any release may change or remove them.
  *
  * @module quorate/testing
