@@ -2,7 +2,8 @@
  * Space reclamation in LevelDB: frees the disk space of dropped revisions. LevelDB frees that space only when it
  * compacts (rewrites) the key range around them. New revisions sort after all old ones, so LevelDB may never rewrite an
  * old range by itself. This file counts the live bytes in each range, compares them with LevelDB's files, and triggers
- * a manual compaction of the wasteful ranges.
+ * a manual compaction of the wasteful ranges. No snapshot of LevelDB may exist meanwhile, because no later compaction
+ * frees what it has held (findings/leveldb-compact-range-under-a-snapshot.sh).
  */
 import type { ByteReader, ByteWriter } from "../base/binary.ts";
 import type { Database } from "../platform/disk.ts";

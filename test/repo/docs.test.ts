@@ -17,6 +17,8 @@ const SOURCES = ["src", "deploy", "examples"]
   .flatMap((folder) => readdirSync(folder, { recursive: true, withFileTypes: true }))
   .filter((entry) => entry.isFile())
   .map((entry) => join(entry.parentPath, entry.name));
+/** A citation such as "etcd-semantics 12.4 to 12.6" or "raft-notes sections 4 and 7". */
+const SECTIONS = /(etcd-semantics|raft-notes)(?: sections?)? (\d+(?:\.\d+)?(?:(?:, | and | to )\d+(?:\.\d+)?)*)/g;
 
 /** The anchors of a page's headings, as GitHub makes them. */
 const headingsOf = (page: string): string[] => {
@@ -82,6 +84,27 @@ describe("documents", () => {
         expect(existsSync(page!), `${file}: ${link}`).toBe(true);
         if (heading !== undefined) expect(headingsOf(page!), `${file}: ${link}`).toContain(heading);
       }
+    }
+  });
+
+  test("every section of the specification, rule and finding that the code cites exists", () => {
+    const rules = read("docs/internals/spec/raft-notes.md");
+    for (const file of SOURCES.filter((name) => name.endsWith(".ts"))) {
+      // A citation may continue on the next line of its comment.
+      const text = read(file).replaceAll(/\n *(?:\*|\/\/) */g, " ");
+      for (const [citation, name, numbers] of text.matchAll(SECTIONS)) {
+        const page = read(`docs/internals/spec/${name}.md`);
+        const sections = [...page.matchAll(/^#+ (\d+(?:\.\d+)?)\.? /gm)].map(([, number]) => number);
+        expect(sections, `${file}: ${citation}`).toEqual(expect.arrayContaining(numbers!.split(/, | and | to /)));
+      }
+      // Elsewhere, "S3" is a store, and "V8" an engine.
+      if (/^src\/raft(-host)?\//.test(file)) {
+        const ids = text.match(/\b[A-Z]\d\d?\b/g) ?? [];
+        const unknown = ids.filter((id) => !rules.includes(`**${id}**`) && !rules.includes(`| ${id} |`));
+        expect(unknown, file).toEqual([]);
+      }
+      for (const [path] of text.matchAll(/\bfindings\/[\w.-]*\w/g))
+        expect(existsSync(path), `${file}: ${path}`).toBe(true);
     }
   });
 

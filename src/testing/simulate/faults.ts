@@ -193,7 +193,10 @@ export interface FaultScheduleOptions {
   readonly maxDurationMs?: number | undefined;
 }
 
-/** The functions of fast-check that `faultSchedules` calls. */
+/**
+ * The functions of fast-check that `faultSchedules` calls. The library is a parameter and no dependency, because its types
+ * differ between its ES module and its CommonJS build.
+ */
 export interface FastCheck {
   /** `fc.array`. */
   array(item: unknown, constraints: { maxLength: number }): unknown;

@@ -439,7 +439,10 @@ export class Process implements SandboxHost {
     });
   }
 
-  /** If a fault says so: the revision before the last write to the keys of a serializable read. */
+  /**
+   * If a fault says so: the revision before the last write to the keys of a serializable read. A member that really lags
+   * would return the same, but a seed would rarely send the client there in time.
+   */
   #staleRevision(request: Request, key: string): number | undefined {
     if (request.kind !== "range" || !request.serializable || Number(request.revision ?? 0) > 0) return undefined;
     const { entries, now } = this.owner.journal;
