@@ -16,7 +16,9 @@ import { freeBlock } from "../../support/ports.ts";
 const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").replaceAll(/ \\\n +/g, " ");
 /** The commands in the guide's code blocks from this heading on, without `quorate`. */
 const commandsFrom = (heading: string): string[][] =>
-  [...PAGE.split(`## ${heading}\n`)[1]!.matchAll(/^quorate (.+)$/gm)].map(([, line]) => line!.split(" "));
+  [...PAGE.split(`## ${heading}\n`)[1]!.matchAll(/^(?:npx )?quorate (.+?)(?: &)?$/gm)].map(([, line]) =>
+    line!.split(" "),
+  );
 
 test.each([
   ["seals its last write", 0],
@@ -91,7 +93,9 @@ test("the guide's recipe brings deleted keys back into a running replica, and ke
   const [restore, serve, mirror] = commandsFrom("Only some keys").map((words) =>
     words.map((word) =>
       word
-        .replace(/^s3:.*/, url)
+        .replace('"$BACKUP_URL"', url)
+        .replace("/tmp/", "")
+        .replace("balances/", "shop/")
         .replace(/^2026-.*/, `${revision}`)
         .replace(/:7900$/, `:${port}`)
         .replace(/^127.0.0.1:7400$/, live.clientUrl!),

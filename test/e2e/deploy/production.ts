@@ -1,7 +1,7 @@
 /**
- * `npx tsx test/e2e/deploy/production.ts`: executes docs/operations/deployment.md literally. Each machine is a set of
- * Linux namespaces with its own address, host name and files. Needs root on Linux, Python, and npm's registry. `ssh`,
- * `scp` and `systemctl` are stubs.
+ * `npx tsx test/e2e/deploy/production.ts`: executes docs/operations/deployment.md and upgrades-and-membership.md
+ * literally. Each machine is a set of Linux namespaces with its own address, host name and files. Needs root on Linux,
+ * Python, and npm's registry. `ssh`, `scp` and `systemctl` are stubs.
  *
  * The clone contains only committed files. With `-- --from COMMIT` the cluster starts on that release, so the upgrade
  * is real.
@@ -179,6 +179,15 @@ function read(page: string): Map<string, Step[]> {
   return sections;
 }
 
+/** The recovery comes last, because it stops the member that the other page adds. */
+function pages(): string {
+  const [deployment, changes] = ["deployment", "upgrades-and-membership"].map((name) =>
+    readFileSync(`docs/operations/${name}.md`, "utf8"),
+  );
+  const [setUp, recovery] = deployment!.split(/^(?=## Recover from quorum loss$)/m);
+  return `${setUp}${changes}${recovery}`;
+}
+
 /** What happens before the operator follows each section. */
 const EVENTS: Readonly<Record<string, () => Promise<unknown>>> = {
   // The timer has saved earlier backups.
@@ -202,7 +211,7 @@ const SHOWN = `
 
 async function follow(): Promise<void> {
   let last = "";
-  for (const [section, steps] of read(readFileSync("docs/operations/deployment.md", "utf8"))) {
+  for (const [section, steps] of read(pages())) {
     if (steps.length > 0) console.log(`\n${section}`);
     await EVENTS[section]?.();
     for (const { hosts, together, script } of steps) {

@@ -15,12 +15,13 @@ import { canMakeHosts, type Host, makeHosts } from "../../support/hosts.ts";
 import { installPacked } from "../../support/packages.ts";
 
 const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
-const COMMANDS = PRODUCTION.match(/npx quorate [^`\n]+/g)!;
+const EMERGENCIES = readFileSync("docs/operations/backup-and-restore.md", "utf8");
+const COMMANDS = (PRODUCTION + EMERGENCIES).match(/npx quorate [^`\n]+/g)!;
 const WAIT = { timeout: 180_000, interval: 1_000 };
 const NODE = `'${process.execPath}'`;
 
 class Deployment {
-  /** The page's commands that have not run yet. */
+  /** The pages' commands that have not run yet. */
   readonly commandsLeft = new Set(COMMANDS);
   readonly replicas = new Map<Host, Running>();
   readonly #secret = execSync(/openssl [^`]+/.exec(PRODUCTION)![0], { encoding: "utf8" }).trim();

@@ -16,6 +16,7 @@ import { freeBlock } from "../../support/ports.ts";
 import { SIGNALS_TWICE } from "../../support/signals.ts";
 
 const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
+const EMERGENCIES = readFileSync("docs/operations/backup-and-restore.md", "utf8");
 const EXAMPLE = "examples/web-service/server.js";
 const OTHER_DEPENDENCY = "diff";
 const WAIT = { timeout: 90_000, interval: 100 };
@@ -274,7 +275,7 @@ test("the line for metrics and the commands for a wrong delete work as printed",
   await client.put("balances/bob", "1");
 
   const [dir, port] = [join(temporaryDir(), "restored"), await freeBlock(1)];
-  const [, commands] = /### A wrong delete.*?```sh\n(.*?)\n```/s.exec(PRODUCTION)!;
+  const [, commands] = /## Only some keys.*?```sh\n(.*?)\n```/s.exec(EMERGENCIES)!;
   const [restore, serve, mirror] = commands!
     .replace('"$BACKUP_URL"', backupUrl)
     .replace(/--to 2026\S+/, `--to ${header.revision}`)
