@@ -27,7 +27,8 @@ import type { Append } from "../../src/raft/message.ts";
 import { Raft } from "../../src/raft/raft.ts";
 import type { Envelope } from "../../src/state-machine/command.ts";
 import { decodeEnvelope, encodeEnvelope } from "../../src/state-machine/entry-codec.ts";
-import { type StateMachine, StateMachineLoader } from "../../src/state-machine/state-machine.ts";
+import { StateMachineLoader } from "../../src/state-machine/loader.ts";
+import type { StateMachine } from "../../src/state-machine/state-machine.ts";
 import type { StateStore } from "../../src/state-machine/state-store.ts";
 
 interface HotPath {

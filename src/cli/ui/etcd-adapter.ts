@@ -22,7 +22,7 @@ import type { Member } from "../../protocol/key-value.ts";
 import type { AuthenticateRequest, Request } from "../../protocol/requests.ts";
 import type { Response, StatsResult, StatusResult, WireStats } from "../../protocol/responses.ts";
 import type { WatchRequest } from "../../protocol/watch.ts";
-import type { SocketHost } from "../../server/listeners/websocket.ts";
+import type { SocketHost } from "../../server/listeners/socket-session.ts";
 import type { ClientChannel } from "../../transport/client-channel.ts";
 import type { Tls } from "../../transport/node/tls.ts";
 

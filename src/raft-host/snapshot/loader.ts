@@ -5,7 +5,7 @@
  */
 import { EMPTY } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
-import type { StateMachineLoader } from "../../state-machine/state-machine.ts";
+import type { StateMachineLoader } from "../../state-machine/loader.ts";
 import { CheckpointDecoder } from "../../storage/checkpoint-file.ts";
 import { mainOf, REVISION_SPACE } from "../../storage/keyspace-checksum.ts";
 import type { StateBackend } from "../../storage/state-backend.ts";

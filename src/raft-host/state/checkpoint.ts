@@ -9,8 +9,9 @@ import { concatBytes, EMPTY, encodeUtf8, equalBytes } from "../../base/bytes.ts"
 import { messageOf } from "../../base/errors.ts";
 import { VERSION } from "../../base/version.ts";
 import type { Resources, World } from "../../platform/world.ts";
+import { StateMachineLoader } from "../../state-machine/loader.ts";
 import { encodeCluster } from "../../state-machine/records.ts";
-import { type StateMachine, StateMachineLoader } from "../../state-machine/state-machine.ts";
+import type { StateMachine } from "../../state-machine/state-machine.ts";
 import {
   type CheckpointPart,
   checkpointDirectory,

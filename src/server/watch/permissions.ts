@@ -11,7 +11,7 @@ import type { Request } from "../../protocol/requests.ts";
 import type { WatchCreate } from "../../protocol/watch.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
-import type { ServerWatchStream } from "./hub.ts";
+import type { ServerWatchStream } from "./server-watch-stream.ts";
 
 export interface WatchPermissionsOptions {
   readonly raftHost: RaftHost;

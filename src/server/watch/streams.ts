@@ -16,8 +16,9 @@ import { isClientCompaction } from "../../state-machine/command.ts";
 import type { Applied, StateMachine } from "../../state-machine/state-machine.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Retention } from "../background/compactor.ts";
-import { WatchHub, type WatchSink } from "./hub.ts";
+import { WatchHub } from "./hub.ts";
 import { WatchPermissions } from "./permissions.ts";
+import type { WatchSink } from "./server-watch-stream.ts";
 
 /**
  * After this many checks without a leader, the member closes all streams that require one. The checks are one election

@@ -1,15 +1,10 @@
 import { describe, expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
-import {
-  type ServerWatchStream,
-  type WatchCreate,
-  WatchHub,
-  type WatchHubOptions,
-  type WatchMessage,
-  type WatchSink,
-} from "../../../src/server/watch/hub.ts";
+import type { WatchCreate } from "../../../src/protocol/watch.ts";
+import { WatchHub, type WatchHubOptions } from "../../../src/server/watch/hub.ts";
 import type { WatchSource, WireEvent } from "../../../src/server/watch/reader.ts";
+import type { ServerWatchStream, WatchMessage, WatchSink } from "../../../src/server/watch/server-watch-stream.ts";
 import { VirtualClock } from "../../../src/testing/virtual-clock.ts";
 import { type ExpectedEvent, MemorySource, type Write } from "../../support/memory-source.ts";
 import { seededRandom } from "../../support/random.ts";

@@ -3,8 +3,9 @@ import { leaseId, logIndex, term } from "../../../src/base/ids.ts";
 import { type Budget, runSlice } from "../../../src/kv/time-slicing.ts";
 import { LARGEST_LIMITS } from "../../../src/platform/limits.ts";
 import type { PutRequest } from "../../../src/protocol/requests.ts";
+import { StateMachineLoader } from "../../../src/state-machine/loader.ts";
 import { encodeClient } from "../../../src/state-machine/records.ts";
-import { type StateMachine, StateMachineLoader } from "../../../src/state-machine/state-machine.ts";
+import type { StateMachine } from "../../../src/state-machine/state-machine.ts";
 import { bytes, Member } from "../../support/state.ts";
 
 test("loading keys and leases in time slices gives the same state as loading at once", () => {
