@@ -142,17 +142,29 @@ function linkExports(project, text) {
 
 /** Groups an entry point's exports by its sections, such as `// --- Keys: docs/guide/keys.md ---`. Returns the topics. */
 function groupByTopic(module) {
-  const [, ...parts] = readFileSync(module.sources[0].fileName, "utf8").split(/^\/\/ --- (.+): (.+) ---$/m);
+  const guides = new Map();
+  const sections = sectionsOf(module.sources[0].fileName);
+  for (const child of module.children) {
+    const section = sections.find(({ names }) => names.has(child.name));
+    if (section === undefined) continue;
+    guides.set(section.topic, section.guide);
+    child.comment ??= new td.Comment();
+    child.comment.blockTags.push(tag("@group", section.topic));
+  }
+  for (const [topic, guide] of guides) module.comment.blockTags.push(tag("@groupDescription", `${topic}\nSee ${guide}.`));
+  return sections.map(({ topic }) => topic);
+}
+
+/** The sections of an entry point, after those of the file that it exports with `export *`. */
+function sectionsOf(file) {
+  const [head, ...parts] = readFileSync(file, "utf8").split(/^\/\/ --- (.+): (.+) ---$/m);
+  const [, included] = /^export \* from "(.+)"/m.exec(head) ?? [];
+  const sections = included === undefined ? [] : sectionsOf(posix.join(posix.dirname(file), included));
   for (let i = 0; i < parts.length; i += 3) {
     const [topic, guide, code] = parts.slice(i, i + 3);
-    const names = new Set(code.replace(/from ".*"/g, "").match(/\w+/g));
-    module.comment.blockTags.push(tag("@groupDescription", `${topic}\nSee ${guide}.`));
-    for (const child of module.children.filter(({ name }) => names.has(name))) {
-      child.comment ??= new td.Comment();
-      child.comment.blockTags.push(tag("@group", topic));
-    }
+    sections.push({ topic, guide, names: new Set(code.replace(/from ".*"/g, "").match(/\w+/g)) });
   }
-  return parts.filter((_, i) => i % 3 === 0);
+  return sections;
 }
 
 const tag = (name, text) => new td.CommentTag(name, [{ kind: "text", text }]);

@@ -366,10 +366,10 @@ describe("architecture", () => {
     expect(modules.filter((file) => !reached.has(file))).toEqual([]);
   });
 
-  test("no export *, and no folder index inside", () => {
+  test("no export * but that of the entry point for browsers, and no folder index inside", () => {
     const problems = sources.flatMap(({ file, text }) => {
       const code = blank(text, true);
-      const stars = [...code.matchAll(/\bexport\s*\*/g)].map(
+      const stars = [...code.matchAll(/\bexport\s*\*(?! from "\.\/browser\.ts")/g)].map(
         (match) => `${file}:${lineOf(code, match.index)} says export *; name what you export`,
       );
       const hidden = /(^|\/)index\.ts$/.test(file) && !["src/index.ts", "src/testing/index.ts"].includes(file);

@@ -43,7 +43,8 @@ test("the bundle has the package's exports, except those for members, files and 
       "snapshotStatus",
     ],
   ];
-  expect(namesOf("src/browser.ts")).toEqual(namesOf("src/index.ts").filter((name) => !onNode.includes(name)));
+  // All other exports of the package are those of src/browser.ts.
+  expect(namesOf("src/index.ts")).toEqual([...onNode, "connect", "ConnectOptions"].toSorted());
 });
 
 const browser = sharedBrowser();
