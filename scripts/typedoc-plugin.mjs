@@ -151,7 +151,8 @@ function groupByTopic(module) {
     child.comment ??= new td.Comment();
     child.comment.blockTags.push(tag("@group", section.topic));
   }
-  for (const [topic, guide] of guides) module.comment.blockTags.push(tag("@groupDescription", `${topic}\nSee ${guide}.`));
+  for (const [topic, guide] of guides)
+    module.comment.blockTags.push(tag("@groupDescription", `${topic}\nSee ${guide}.`));
   return sections.map(({ topic }) => topic);
 }
 

@@ -232,11 +232,9 @@ export class StoreError extends Error {
   /** Applications need the constructor only to test their error handling. */
   constructor(code: ErrorCode, options: StoreErrorOptions = {}) {
     // A message may quote a user's key or name, and reaches logs and terminals.
-    const message = options.message && escapeControls(String(options.message));
+    const message = options.message === undefined ? undefined : escapeControls(options.message);
     const explanation =
-      typeof message === "string"
-        ? explanationIn(message, code)
-        : options.explanation && escapeControls(options.explanation);
+      message === undefined ? options.explanation && escapeControls(options.explanation) : explanationIn(message, code);
     // Node.js would print an own `cause` that is undefined.
     super(message ?? explained(ERRORS[code].message, explanation), options.cause === undefined ? {} : options);
     this.code = code;

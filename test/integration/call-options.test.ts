@@ -51,7 +51,7 @@ describe("commit()", () => {
   });
 });
 
-test("the signal of updates() ends only its own iteration, and a timeout gets a warning", async () => {
+test("the signal of updates() ends only its own iteration", async () => {
   const client = (await openNode()).client();
   await using config = await ConfigWatcher.open(client, "a", Number);
   await expect(config.updates(ABORTED).next()).rejects.toMatchObject({ code: "CANCELLED" });
@@ -67,24 +67,21 @@ test("the signal of updates() ends only its own iteration, and a timeout gets a 
   expect(await stopped.next()).toMatchObject({ done: true });
   await other.return?.();
   expect(getEventListeners(live.signal, "abort")).toEqual([]);
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-  onTestFinished(() => warn.mockRestore());
-  config.updates({ timeoutMs: 1 } as never);
-  expect(warn.mock.calls.join()).toContain("updates() ignores timeoutMs");
 });
 
-test("commit() takes the signal of a lock's handle, and ignores its other properties", async () => {
+test.each([
+  [null, "options must be an object, not null"],
+  [{ signal: null }, "signal must be an AbortSignal, not null"],
+  [{ singal: ABORTED.signal }, "unknown option singal: did you mean signal?"],
+])("commit() and updates() reject the options %j", async (options, why) => {
   const client = (await openNode()).client();
-  const lock = await acquireLock(client, "locks/a");
-  await expect(client.txn().commit(lock)).resolves.toMatchObject({ succeeded: true });
-  await lock.release();
-  await expect(client.txn().commit(lock)).rejects.toMatchObject({ code: "CANCELLED" });
-});
-
-test("commit() takes null for an option that is not set", async () => {
-  const client = (await openNode()).client();
-  const committing = client.txn().commit({ signal: null, timeoutMs: null } as never);
-  await expect(committing).resolves.toMatchObject({ succeeded: true });
+  await using config = await ConfigWatcher.open(client, "a", Number);
+  const error = { code: "INVALID_REQUEST", message: expect.stringContaining(why) };
+  const txn = client.txn().then(op.put("a", "1"));
+  await expect(txn.commit(options as never)).rejects.toMatchObject(error);
+  expect(await client.getText("a")).toBeUndefined();
+  expect(() => config.updates(options as never)).toThrow(expect.objectContaining(error));
+  expect(() => config.updates({ timeoutMs: 1 } as never)).toThrow("unknown option timeoutMs");
 });
 
 test("a call without options warns of them, and goes on", async () => {

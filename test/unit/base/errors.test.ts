@@ -42,10 +42,6 @@ describe("StoreError", () => {
     (message) => expect(new StoreError("NO_LEADER", { message }).explanation).toBeUndefined(),
   );
 
-  test("a message of null, as in JSON, gives the default message", () => {
-    expect(new StoreError("NO_LEADER", { message: null as never }).message).toBe("etcdserver: no leader");
-  });
-
   test("the explanation is not printed, serialized or compared as a property", () => {
     const error = new StoreError("NO_LEADER", { explanation: "missing: n1" });
     expect(Object.keys(error)).toEqual(["name", "code", "status", "outcome", "details"]);

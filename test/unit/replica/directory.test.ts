@@ -17,6 +17,7 @@ import {
 } from "../../../src/replica/directory.ts";
 import { foundCommand } from "../../../src/replica/recovery/founder.ts";
 import { openDataDir, probeDataDir } from "../../../src/storage/data-dir.ts";
+import { writeTextFile } from "../../../src/storage/text-file.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 
 test("after a power loss at any step, the member is whole, or is aside and its cluster is remembered", async () => {
@@ -127,4 +128,13 @@ test("a crash at any step of a founding leaves the old member, or the new one wi
     expect((await world.settle(disk.list(""))).join()).not.toMatch(/found|install/);
   }
   expect(outcomes).toEqual(new Set([9n, 2n]));
+});
+
+test.each(["1\n2\n", "1\n2\n3\n"])("a file `cluster` that lacks lines is corrupt: %j", async (text) => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const { disk } = world.host("a").boot();
+  await world.settle(writeTextFile(disk, "cluster", "1\n2\n3\n0\n"));
+  expect(await world.settle(readCluster(disk))).toEqual({ id: 1n, peerId: 2n, generation: 3, recoveryRevision: 0 });
+  await world.settle(writeTextFile(disk, "cluster", text));
+  await expect(world.settle(readCluster(disk))).rejects.toMatchObject({ code: "DATA_DIR_MISMATCH" });
 });
