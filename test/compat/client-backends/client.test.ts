@@ -1,7 +1,7 @@
 /**
  * The client's contract on every backend: in process, WebSocket, gRPC, and a real etcd. Each test runs on all of them
- * and expects the same result. Where etcd differs, the test says how, and docs/reference/etcd-compatibility.md says
- * why.
+ * and expects the same result. Where etcd differs, the test says how, and docs/reference/etcd-compatibility.md lists
+ * the difference.
  */
 
 import { once } from "node:events";
