@@ -94,7 +94,7 @@ test("the guide's recipe brings deleted keys back into a running replica, and ke
     words.map((word) =>
       word
         .replace('"$BACKUP_URL"', url)
-        .replace("/tmp/", "")
+        .replace(/^\/tmp\//, "")
         .replace("balances/", "shop/")
         .replace(/^2026-.*/, `${revision}`)
         .replace(/:7900$/, `:${port}`)
