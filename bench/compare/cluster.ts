@@ -3,6 +3,7 @@ import type { ChildProcess } from "node:child_process";
 import { openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import type { NodeOptions } from "../../src/index.ts";
 import { type Scratch, stop } from "../support/scratch.ts";
 
 /** The operation that each client of a load generator repeats. */
@@ -65,6 +66,8 @@ export interface Cluster {
   replace(member: Member): Promise<void>;
   /** Adds a learner, and starts it. It is never `ready`. Disposing of it removes it and its data. */
   addLearner(): Promise<{ readonly member: Member } & AsyncDisposable>;
+  /** The options with which an application can embed this member in place of its process. Only quorate has them. */
+  nodeOptions?(member: Member): NodeOptions;
 }
 
 const POLL_MS = 10;

@@ -25,6 +25,10 @@ export interface Sizes {
   readonly waiters: number;
   /** The idle time before memory is measured. */
   readonly idleSeconds: number;
+  /** For the benchmark `features`: the seed of its keys and values, and its rows and columns. Default: all of them. */
+  readonly seed: number;
+  readonly features: readonly string[] | undefined;
+  readonly interfaces: readonly string[] | undefined;
 }
 
 export interface Sample {
@@ -48,6 +52,8 @@ export interface Benchmark {
   /** How long it is expected to take with these contenders. */
   seconds(comparison: Comparison): number;
   run(comparison: Comparison): Promise<void>;
+  /** Replaces the usual table of `columns`. */
+  table?(samples: readonly Sample[]): string;
 }
 
 export class Comparison {

@@ -4,7 +4,7 @@
  */
 import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync } from "node:fs";
-import { delimiter, join } from "node:path";
+import { delimiter, dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { freeBlock } from "../../src/platform/node/ports.ts";
 import type { Scratch } from "../support/scratch.ts";
@@ -37,6 +37,7 @@ export function etcd(scratch: Scratch): Contender {
     name: "etcd",
     note: `etcd ${version}`,
     loader: [buildLoader(scratch)],
+    command: [join(dirname(path), "etcdctl")],
     unsupported: { queue: "its load generator lacks this load" },
     start: (own, name, nodes, route) => start(own, binary, name, nodes, route),
   };

@@ -9,6 +9,7 @@
  * --baseline DIR    another checkout's build as one more contender, in the same rounds
  * --repeats N    runs each benchmark N times, with new clusters, and with the contenders in alternating order
  * --slice-ms 100    contenders take turns in time slices: more exact throughput, but no latencies
+ * --seed N, --features range,large-list, --interfaces thread,grpc    the input, rows and columns of `features`
  * --json FILE    the same results as JSON
  */
 import { writeFileSync } from "node:fs";
@@ -24,6 +25,7 @@ import { type Benchmark, Comparison, type Sizes } from "./comparison.ts";
 import { embedded } from "./embedded.ts";
 import { etcd } from "./etcd.ts";
 import { failOver } from "./fail-over.ts";
+import { features } from "./features/benchmark.ts";
 import { follower } from "./follower.ts";
 import { growth } from "./growth.ts";
 import { idle } from "./idle.ts";
@@ -53,6 +55,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   growth,
   largeRange,
   largeStore,
+  features,
 ];
 
 const { values } = flags({
@@ -71,6 +74,9 @@ const { values } = flags({
     leases: { type: "string", default: "10000" },
     waiters: { type: "string", default: "10000" },
     "idle-seconds": { type: "string", default: "30" },
+    seed: { type: "string", default: "1" },
+    features: { type: "string" },
+    interfaces: { type: "string" },
     json: { type: "string" },
     list: { type: "boolean", default: false },
   },
@@ -95,6 +101,9 @@ const sizes: Sizes = {
   leases: Number(values.leases),
   waiters: Number(values.waiters),
   idleSeconds: Number(values["idle-seconds"]),
+  seed: Number(values.seed),
+  features: values.features?.split(","),
+  interfaces: values.interfaces?.split(","),
 };
 const benchmarks = chosen(values.only);
 

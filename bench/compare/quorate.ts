@@ -143,6 +143,7 @@ async function start(
       if (leading === undefined) throw new Error("quorate has no leader");
       return leading.member;
     },
+    nodeOptions: ({ name }) => ({ name, dir: join(dir, name), peers: description.members, quotaBackendBytes: -1 }),
     replace: async (member) => {
       const others = members.filter((each) => each !== member).map(({ endpoint }) => endpoint);
       const port = Number(member.endpoint.split(":")[1]);

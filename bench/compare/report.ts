@@ -29,10 +29,12 @@ export function report(comparison: Comparison, benchmarks: readonly Benchmark[],
   ].join("\n");
 }
 
-function benchmarkTable(comparison: Comparison, { name, title, columns }: Benchmark): string | undefined {
+function benchmarkTable(comparison: Comparison, benchmark: Benchmark): string | undefined {
+  const { name, title, columns } = benchmark;
   const { samples } = comparison;
-  const own = samples.filter(({ benchmark }) => benchmark === name);
+  const own = samples.filter((sample) => sample.benchmark === name);
   if (own.length === 0) return undefined;
+  if (benchmark.table !== undefined) return `${title}\n${benchmark.table(own)}\n`;
   const present = columns.filter(({ metric }) => own.some(({ metrics }) => metric in metrics));
   const table = new Table({
     head: ["", "", ...present.map((column) => column.title)],

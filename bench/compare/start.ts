@@ -36,7 +36,7 @@ export const start: Benchmark = {
           member.start();
           await member.ready();
           add(RESTART, member);
-          if (contender.command === undefined) return;
+          if (contender.name === "etcd" || contender.command === undefined) return;
           comparison.add("start", COMMAND, contender.name, timed([...contender.command, "get", "a"], member));
         });
         comparison.progress?.done(START_SECONDS, `${contender.name}: started`);

@@ -32,8 +32,8 @@ export function writtenBytes(pid: number): number {
 /** User and system time so far. */
 export const cpuSeconds = (pid: number): number => userAndSystem(pid, 11);
 
-/** The same for this process's children that have exited. */
-export const childrenSeconds = (): number => userAndSystem(process.pid, 13);
+/** The same for the children that have exited. */
+export const childrenSeconds = (pid: number = process.pid): number => userAndSystem(pid, 13);
 
 function userAndSystem(pid: number, field: number): number {
   // The name, in brackets, may hold anything.

@@ -83,6 +83,8 @@ func main() {
 	switch *kind {
 	case "fail-over":
 		failOver(of)
+	case "calls":
+		serveCalls(of(0))
 	case "fill":
 		say(fill(of, keyOf))
 	case "fill-directories":
