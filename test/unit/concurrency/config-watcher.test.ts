@@ -192,6 +192,27 @@ describe("a ConfigWatcher", () => {
     expect(warnings[0]).toContain('"flags/b" at revision 3 is invalid');
   });
 
+  test("opens with thousands of keys, and a reader gets each once, in order", async () => {
+    const { client } = await member();
+    const keys = Array.from({ length: 2_500 }, (_, i) => String(10_000 + i));
+    for (let at = 0; at < keys.length; at += 100) {
+      await client
+        .txn()
+        .then(...keys.slice(at, at + 100).map((key) => op.put(`many/${key}`, key)))
+        .commit();
+    }
+    await using config = await ConfigWatcher.open(client, "many/", v.number(), { prefix: true });
+    expect([...config.current.keys()]).toEqual(keys);
+    const updates = config.updates();
+    expect(await nextUpdates(updates, 1)).toEqual(keys.slice(0, 1));
+    const { revision } = await client
+      .txn()
+      .then(op.delete(`many/${keys[1]}`), op.put("many/0", "0"))
+      .commit();
+    await vi.waitUntil(() => config.seenRevision >= revision, { timeout: 30_000 });
+    expect(await nextUpdates(updates, keys.length - 1)).toEqual([...keys.slice(2), "0"]);
+  });
+
   test("a reader that has seen a key only in `current` gets an update after its deletion", async () => {
     const { client } = await member();
     await client.txn().then(op.put("flags/a", "true"), op.put("flags/b", "true")).commit();
