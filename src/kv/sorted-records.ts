@@ -1,11 +1,11 @@
 /** Collects the records of a range, and returns them in the order of its request. */
-import { compareBytes, EMPTY } from "../base/bytes.ts";
+import { EMPTY } from "../base/bytes.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeRequest, SortTarget } from "../protocol/requests.ts";
 import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { type Store, sizeOf } from "./store.ts";
-import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
+import { type Budget, type Slices, sortByBytes, sortInSlices } from "./time-slicing.ts";
 
 /** One result of a range. If possible, its record is read after the sort. */
 interface RankedRecord {
@@ -120,10 +120,6 @@ export class SortedRecords {
    */
   *#sortByValue(): Slices<RankedRecord[]> {
     const [budget, resultLimit, limit] = [this.#budget, this.#resultLimit, this.#limit];
-    const compare = (a: RankedRecord, b: RankedRecord): number => {
-      budget.left -= Math.min(a.kv!.value.length, b.kv!.value.length) >>> 12;
-      return this.#sign * compareBytes(a.kv!.value, b.kv!.value);
-    };
     let kept: RankedRecord[] = [];
     let bytes = 0;
     for (let start = 0; start < this.#records.length; ) {
@@ -139,12 +135,13 @@ export class SortedRecords {
       if (!resultLimit.maySort(bytes - batch.at(-1)!.bytes)) return [];
       start += batch.length;
       const kvs = yield* unread.readKeyValues(this.#store.records, budget);
-      for (const [at, one] of batch.entries()) {
-        kept.push({ ...one, kv: kvs[at] });
+      for (let at = 0; at < batch.length; at++) {
+        const { rank, main, sub, bytes } = batch[at]!;
+        kept.push({ rank, main, sub, bytes, kv: kvs[at] });
         if (--budget.left <= 0) yield;
       }
       if (kept.length >= 2 * limit) {
-        kept = yield* sortInSlices(kept, compare, budget, 1);
+        kept = yield* sortByBytes(kept, valueIn, this.#sign, budget);
         for (const dropped of kept.splice(limit)) {
           bytes -= dropped.bytes;
           resultLimit.heldBytes -= dropped.bytes;
@@ -152,7 +149,7 @@ export class SortedRecords {
       }
       if (!resultLimit.maySort(bytes)) return [];
     }
-    kept = yield* sortInSlices(kept, compare, budget, 1);
+    kept = yield* sortByBytes(kept, valueIn, this.#sign, budget);
     // The caller counts the values again, as part of the result.
     resultLimit.heldBytes -= bytes;
     return kept;
@@ -169,6 +166,8 @@ export class SortedRecords {
 export function limitOf({ limit = 0 }: RangeRequest): number {
   return limit > 0 ? limit : Infinity;
 }
+
+const valueIn = ({ kv }: RankedRecord): Uint8Array => kv!.value;
 
 function memoryOf({ kv }: RankedRecord): number {
   return RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));

@@ -2,6 +2,7 @@
  * Time slicing: splits long work into slices, so that the event loop can run between them. A slice is measured in
  * steps, never in time, so that a simulation stays deterministic (docs/internals/spec/member.md#loops).
  */
+import { compareBytes } from "../base/bytes.ts";
 
 /** Steps left in this slice. A step is one key visited, or one record read or written. */
 export interface Budget {
@@ -38,8 +39,8 @@ export function* sortInSlices<T>(
     budget.left -= items.length;
     return items.sort(compare);
   }
-  let from: T[] = [];
-  for (let at = 0; at < items.length; at += run) {
+  let from: T[] = run === 1 ? items : [];
+  for (let at = from.length; at < items.length; at += run) {
     for (const item of items.slice(at, at + run).sort(compare)) from.push(item);
     budget.left -= run;
     if (budget.left <= 0) yield;
@@ -62,4 +63,53 @@ export function* sortInSlices<T>(
     [from, to] = [to, from];
   }
   return from;
+}
+
+/** So many bytes fit into a number exactly. */
+const RANK_BYTES = 6;
+
+/**
+ * Like `sortInSlices`, by the bytes of each item. The bytes are spread over the heap, so each look at them misses the CPU's
+ * cache. Most comparisons need only a number: the first bytes after the prefix that all items share.
+ */
+export function* sortByBytes<T>(
+  items: readonly T[],
+  bytesOf: (item: T) => Uint8Array,
+  sign: 1 | -1,
+  budget: Budget,
+): Slices<T[]> {
+  if (items.length === 0) return [];
+  const first = bytesOf(items[0]!);
+  let shared = first.length;
+  for (const item of items) {
+    const bytes = bytesOf(item);
+    let at = 0;
+    while (at < shared && bytes[at] === first[at]) at++;
+    shared = at;
+    budget.left -= stepsFor(shared);
+    if (budget.left <= 0) yield;
+  }
+  const ranks = new Float64Array(items.length);
+  const positions: number[] = [];
+  for (const item of items) {
+    const bytes = bytesOf(item);
+    let rank = 0;
+    for (let at = shared; at < shared + RANK_BYTES; at++) rank = 256 * rank + (at < bytes.length ? bytes[at]! : 0);
+    ranks[positions.length] = rank;
+    positions.push(positions.length);
+    if (--budget.left <= 0) yield;
+  }
+  const compare = (a: number, b: number): number => {
+    if (ranks[a] !== ranks[b]) return ranks[a]! < ranks[b]! ? -sign : sign;
+    const left = bytesOf(items[a]!);
+    const right = bytesOf(items[b]!);
+    budget.left -= Math.min(left.length, right.length) >>> 12;
+    return sign * compareBytes(left, right);
+  };
+  const sorted: T[] = [];
+  for (const at of yield* sortInSlices(positions, compare, budget, 1)) {
+    sorted.push(items[at]!);
+    if (--budget.left <= 0) yield;
+  }
+  return sorted;
 }

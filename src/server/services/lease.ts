@@ -1,8 +1,7 @@
 /** The lease handlers. Grants and revokes go through the log. The leader's `PrimaryLessorService` renews leases. */
-import { compareBytes } from "../../base/bytes.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import { compareIds, type LeaseId, leaseId, NO_LEASE } from "../../base/ids.ts";
-import { type Budget, runSlice, type Slices, sortInSlices } from "../../kv/time-slicing.ts";
+import { type Budget, runSlice, type Slices, sortByBytes, sortInSlices } from "../../kv/time-slicing.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
 import { effectiveTtl } from "../../lease/ttl.ts";
@@ -72,7 +71,7 @@ export function leaseHandlers(
       // The leader has sent the keys. Only this member knows the caller, so it checks the permissions.
       if (!raftHost.machine.access.mayReadKeys(call.user, result.keys)) throw new StoreError("PERMISSION_DENIED");
       const budget = { left: 0 };
-      const sorting = sortInSlices([...result.keys], compareBytes, budget);
+      const sorting = sortByBytes(result.keys, (key) => key, 1, budget);
       const keys = await responder.inSlices({ step: (steps) => runSlice(sorting, budget, steps), close() {} }, call);
       return responder.respond({ ...result, keys });
     },

@@ -1,7 +1,8 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
+import { compareBytes } from "../../../src/base/bytes.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
-import { type Budget, runSlice, type Slices, sortInSlices } from "../../../src/kv/time-slicing.ts";
+import { type Budget, runSlice, type Slices, sortByBytes, sortInSlices } from "../../../src/kv/time-slicing.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
@@ -62,5 +63,23 @@ describe("sortInSlices", () => {
       expect(budget.left).toBeGreaterThan(-300);
     }
     expect(turns).toBeGreaterThan(500);
+  });
+});
+
+describe("sortByBytes", () => {
+  test(`is a stable sort in both directions, also of bytes that begin alike or end with zeros (seed ${seed})`, () => {
+    const bytes = fc.array(fc.constantFrom(0, 0, 0, 1, 255), { maxLength: 9 });
+    fc.assert(
+      fc.property(bytes, fc.array(bytes, { size: "medium" }), fc.constantFrom(1, -1), (prefix, rests, sign) => {
+        const items = rests.map((rest, i) => ({ value: Uint8Array.of(...prefix, ...rest), i }));
+        const budget: Budget = { left: 0 };
+        const sorting = sortByBytes(items, ({ value }) => value, sign, budget);
+        let sorted: typeof items | undefined;
+        while (sorted === undefined) sorted = runSlice(sorting, budget, 7);
+        const expected = [...items].sort((a, b) => sign * compareBytes(a.value, b.value));
+        expect(sorted.map(({ i }) => i)).toEqual(expected.map(({ i }) => i));
+      }),
+      { seed },
+    );
   });
 });
