@@ -117,7 +117,9 @@ export class MessageDeframer {
     while (bytes.length - at >= FRAME_PREFIX_BYTES) {
       const end = at + this.#lengthAt(bytes, at);
       if (end > bytes.length) break;
-      onMessage(copyBytes(bytes, at + FRAME_PREFIX_BYTES, end));
+      // If the chunks were joined for this message alone, they are a copy already.
+      const isCopy = bytes !== chunk && end - at === bytes.length;
+      onMessage(isCopy ? bytes.subarray(FRAME_PREFIX_BYTES) : copyBytes(bytes, at + FRAME_PREFIX_BYTES, end));
       at = end;
     }
     incoming.drop();
