@@ -14,6 +14,7 @@ import type { Budget, Slices } from "./time-slicing.ts";
 const RECORD_KEY_BYTES = 18;
 /** The most bytes that `writeKeyValue` adds to a key and a value: six tags, each with a varint. */
 const FIELDS_BYTES = 66;
+const BUFFER_BYTES = 16 << 10;
 
 /** Throws `FUTURE_REVISION` or `COMPACTED`. */
 export function hashRevision(store: Store, requested: number): number {
@@ -62,38 +63,56 @@ export function* hashKv(
   });
   const { mains, subs } = found;
   const order = yield* found.storedOrder(budget);
-  const revisionAt = (at: number | undefined): HashCursor["next"] =>
-    at === undefined ? undefined : { main: mains[at]!, sub: subs[at]! };
-  let hash = crc32c(encodeUtf8("key"));
-  // One buffer, reused for all records.
-  let bytes = new Uint8Array(0);
-  cursor.next = revisionAt(order[0]);
-  if (cursor.next !== undefined) yield;
-  for (let i = 0; i < order.length; i++) {
-    const position = order[i]!;
-    if (isSpare[position] && keepsAny) continue;
-    const kv = store.records.read(mains[position]!, subs[position]!);
-    const maxBytes = RECORD_KEY_BYTES + FIELDS_BYTES + kv.key.length + kv.value.length;
-    if (maxBytes > bytes.length) bytes = new Uint8Array(2 * maxBytes);
-    const keyEnd = writeRecordKey(bytes, mains[position]!, subs[position]!, kv.version === 0);
-    hash = crc32c(bytes.subarray(0, writeKeyValue(bytes, keyEnd, kv)), hash);
-    budget.left -= 1;
-    if (budget.left <= 0) {
-      cursor.next = revisionAt(order[i + 1]);
-      yield;
+  const hash = new RecordHash();
+  let done = 0;
+  const hashSlice = (): void => {
+    for (; done < order.length && budget.left > 0; done++) {
+      const at = order[done]!;
+      if (isSpare[at] && keepsAny) continue;
+      hash.add(mains[at]!, subs[at]!, store.records.read(mains[at]!, subs[at]!, false));
+      budget.left -= 1;
     }
+  };
+  while (done < order.length) {
+    cursor.next = { main: mains[order[done]!]!, sub: subs[order[done]!]! };
+    yield;
+    hashSlice();
   }
-  return { kind: "hashKv", revision: current, hash, compactRevision, hashRevision: revision(at) };
+  return { kind: "hashKv", revision: current, hash: hash.digest(), compactRevision, hashRevision: revision(at) };
+}
+
+/** Collects records in one buffer, because each call of the checksum costs as much as a short record. */
+class RecordHash {
+  #crc = crc32c(encodeUtf8("key"));
+  #bytes = new Uint8Array(BUFFER_BYTES);
+  #length = 0;
+
+  add(main: number, sub: number, kv: KeyValue): void {
+    const maxBytes = RECORD_KEY_BYTES + FIELDS_BYTES + kv.key.length + kv.value.length;
+    if (this.#length + maxBytes > this.#bytes.length) {
+      this.digest();
+      if (maxBytes > this.#bytes.length) this.#bytes = new Uint8Array(2 * maxBytes);
+    }
+    const keyEnd = writeRecordKey(this.#bytes, this.#length, main, sub, kv.version === 0);
+    this.#length = writeKeyValue(this.#bytes, keyEnd, kv);
+  }
+
+  /** The hash of all records so far. */
+  digest(): number {
+    this.#crc = crc32c(this.#bytes.subarray(0, this.#length), this.#crc);
+    this.#length = 0;
+    return this.#crc;
+  }
 }
 
 /** Writes etcd's key of a stored record: main revision, `_`, sub revision, and for a tombstone `t`. Returns its end. */
-export function writeRecordKey(to: Uint8Array, main: number, sub: number, isTombstone: boolean): number {
-  writeCounter(to, 0, main);
-  to[8] = 0x5f;
-  writeCounter(to, 9, sub);
-  if (!isTombstone) return RECORD_KEY_BYTES - 1;
-  to[17] = 0x74;
-  return RECORD_KEY_BYTES;
+export function writeRecordKey(to: Uint8Array, start: number, main: number, sub: number, isTombstone: boolean): number {
+  writeCounter(to, start, main);
+  to[start + 8] = 0x5f;
+  writeCounter(to, start + 9, sub);
+  if (!isTombstone) return start + RECORD_KEY_BYTES - 1;
+  to[start + 17] = 0x74;
+  return start + RECORD_KEY_BYTES;
 }
 
 /** Writes mvccpb.KeyValue as protobuf, and returns its end. A tombstone has only the field `key`. */

@@ -4,7 +4,7 @@
  */
 import type { DatabaseIterator } from "../platform/disk.ts";
 
-export type StoredPairs = Awaited<ReturnType<DatabaseIterator["next"]>>;
+type StoredPairs = Awaited<ReturnType<DatabaseIterator["next"]>>;
 
 export async function firstPair(iterator: DatabaseIterator): Promise<StoredPairs[number] | undefined> {
   try {

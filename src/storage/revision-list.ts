@@ -3,7 +3,7 @@
  * the list. They are cheaper than a `Map`, because most records are never looked up here.
  */
 import { fail } from "../base/assert.ts";
-import { get32, put32, toByteString, writeCounter } from "../base/bytes.ts";
+import { put32, toByteString, writeCounter } from "../base/bytes.ts";
 import { Column } from "../base/column.ts";
 import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import { REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
@@ -112,9 +112,4 @@ export function revisionName(main: number, sub: number): RecordName {
   if (sub === 0) return main;
   const name = -(main * NAMED_SUBS + sub);
   return sub < NAMED_SUBS && Number.isSafeInteger(name) ? name : toByteString(revisionKey(main, sub));
-}
-
-/** Reads the name from a revision's key. */
-export function nameOfRevision(key: Uint8Array): RecordName {
-  return revisionName(get32(key, 1) * 0x1_0000_0000 + get32(key, 5), get32(key, 9));
 }

@@ -14,6 +14,7 @@ import {
   EMPTY,
   encodeUtf8,
   equalBytes,
+  put32,
   readCounter,
   viewOf,
   writeCounter,
@@ -35,7 +36,7 @@ import type { Checksum } from "../platform/checksum.ts";
 import { otherFormat } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";
-import type { StateRecord } from "./state-backend.ts";
+import type { StateRecord, StateSnapshot } from "./state-backend.ts";
 
 /** `etcdctl` accepts a snapshot file as complete if its length is a multiple of this, plus the digest. */
 export const SNAPSHOT_PAGE_BYTES = 512;
@@ -47,8 +48,8 @@ const HEADER_BYTES = 49;
 const DIGEST_BYTES = 32;
 /** Each chunk carries the number of its stream. In a file it is always 0. */
 const SESSION = 0;
-/** The approximate size of a piece that `snapshotPieces` yields. */
-const PIECE_BYTES = 256 << 10;
+/** The largest piece that `snapshotPieces` yields: four chunks, and room for their lengths and the head. */
+const PIECE_BYTES: number = 4 * CHUNK_BYTES + 1_024;
 
 export interface SnapshotHead {
   /** The id by which the members of the cluster recognise each other. It is not the id in response headers. */
@@ -78,26 +79,25 @@ export interface SnapshotSummary extends SnapshotHead {
 }
 
 /** The source of a member's state: `StateBackend.snapshot()`. */
-export interface SnapshotSource {
-  stream(session: number): AsyncIterable<Uint8Array>;
-}
+export type SnapshotSource = Pick<StateSnapshot, "stream">;
 
 /** The bytes of the file without the padding and the digest, in pieces of about 256 KiB. */
 export async function* snapshotPieces(
   head: SnapshotHead,
   source: SnapshotSource,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let parts: Uint8Array[] = [MAGIC, ...framed(encodeHead(head))];
-  let bytes = 0;
-  for await (const chunk of source.stream(SESSION)) {
-    parts.push(...framed(chunk));
-    bytes += chunk.length;
-    if (bytes < PIECE_BYTES) continue;
-    yield concatBytes(parts);
-    parts = [];
-    bytes = 0;
+  let piece = new Uint8Array(PIECE_BYTES);
+  piece.set(MAGIC);
+  let length = writeFrame(piece, MAGIC.length, encodeHead(head));
+  for await (const chunk of source.stream(SESSION, false, true)) {
+    if (length + 4 + chunk.length > PIECE_BYTES) {
+      yield piece.subarray(0, length);
+      piece = new Uint8Array(PIECE_BYTES);
+      length = 0;
+    }
+    length = writeFrame(piece, length, chunk);
   }
-  if (parts.length > 0) yield concatBytes(parts);
+  yield piece.subarray(0, length);
 }
 
 /** The whole file, for a member that stores it by itself. */
@@ -113,10 +113,11 @@ export async function* snapshotFile(
   yield digest.digest();
 }
 
-function framed(bytes: Uint8Array): Uint8Array[] {
-  const length = new Uint8Array(4);
-  viewOf(length).setUint32(0, bytes.length);
-  return [length, bytes];
+/** Returns the end of the frame. */
+function writeFrame(to: Uint8Array, at: number, bytes: Uint8Array): number {
+  put32(to, at, bytes.length);
+  to.set(bytes, at + 4);
+  return at + 4 + bytes.length;
 }
 
 function encodeHead(head: SnapshotHead): Uint8Array {

@@ -8,12 +8,12 @@ import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
-import type { DatabaseIterator, DatabaseSnapshot } from "../platform/disk.ts";
+import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { isInValueLog, Unpacker } from "./blocks.ts";
 import { asCorruption, otherFormat, stateCorrupt } from "./corruption.ts";
-import { KeyspaceChecksum } from "./keyspace-checksum.ts";
-import { readAhead, type StoredPairs } from "./read-ahead.ts";
-import { revisionKey } from "./revision-list.ts";
+import { KeyspaceChecksum, REVISION_KEY_BYTES } from "./keyspace-checksum.ts";
+import { readAhead } from "./read-ahead.ts";
+import { putRevisionKey } from "./revision-list.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
 import { openRecord, writeRecordCrc } from "./state-record.ts";
 
@@ -26,22 +26,14 @@ export type Chunk =
   | { readonly kind: "data"; readonly session: number; readonly offset: number; readonly bytes: Uint8Array }
   | { readonly kind: "end"; readonly session: number; readonly length: number; readonly crc: number };
 
-function encodeChunk(
-  kind: number,
-  session: number,
-  offset: number,
-  payload: Uint8Array,
-  checksum: Checksum,
-): Uint8Array {
-  const bytes = new Uint8Array(HEADER_BYTES + payload.length);
-  const view = viewOf(bytes);
-  bytes[4] = CHUNK_VERSION;
-  bytes[5] = kind;
-  writeCounter(bytes, 8, session);
-  writeCounter(bytes, 16, offset);
-  bytes.set(payload, HEADER_BYTES);
-  view.setUint32(0, checksum(bytes.subarray(4)));
-  return bytes;
+/** Writes the header into `chunk`, which has its payload already. */
+function encodeChunk(chunk: Uint8Array, kind: number, session: number, offset: number, checksum: Checksum): Uint8Array {
+  chunk[4] = CHUNK_VERSION;
+  chunk[5] = kind;
+  writeCounter(chunk, 8, session);
+  writeCounter(chunk, 16, offset);
+  put32(chunk, 0, checksum(chunk.subarray(4)));
+  return chunk;
 }
 
 /** Decodes a chunk, as a view of `bytes`. Throws `INVALID_REQUEST` if it is corrupt: the sender must start again. */
@@ -71,70 +63,79 @@ export function badStream(what: string): StoreError {
 /** A record of the stream begins with the lengths of its key and its stored value. */
 export const RECORD_HEADER_BYTES = 8;
 
-/**
- * With `hasPointer`, the record has a pointer into the value log (value-log.ts) instead of the value. The value and the
- * checksum are added when the record is sent.
- */
-type FoundRecord = readonly [key: Uint8Array, stored: Uint8Array, hasPointer?: boolean];
+/** Cuts records into chunks. */
+class ChunkWriter {
+  readonly #complete: Uint8Array[] = [];
+  /** V8 runs a major GC after every few megabytes of new buffers. That costs more than to fill them. */
+  readonly #spare: Uint8Array[] = [];
+  readonly #reusesChunks: boolean;
+  readonly #session: number;
+  readonly #checksum: Checksum;
+  #chunk: Uint8Array = new Uint8Array(CHUNK_BYTES);
+  #filled = HEADER_BYTES;
+  #offset = 0;
+  #crc = 0;
 
-/**
- * Yields the records of a state. Splits blocks into single revisions, which every release of quorate can read, unless
- * the receiver accepts whole blocks. Verifies all records, so that corruption does not spread to other members.
- *
- * Each batch is lazy: finish it before you take the next. A list of its thousands of records would survive minor GCs, and V8 would
- * then allocate all later records in the old generation.
- */
-async function* recordsOf(
-  iterator: DatabaseIterator,
-  path: string,
-  checksum: Checksum,
-  acceptsBlocks: boolean,
-): AsyncGenerator<Iterable<FoundRecord>, void, undefined> {
-  const unpacker = new Unpacker();
-  const found = new KeyspaceChecksum();
-  const sent = new KeyspaceChecksum();
-
-  function metaRecord(key: Uint8Array, stored: Uint8Array): FoundRecord {
-    const meta = decodeMeta(stored, path, checksum);
-    const difference = meta.tally.describeMismatch(found);
-    if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
-    sent.highestMain = meta.tally.highestMain;
-    sent.highestSub = meta.tally.highestSub;
-    return [key, encodeMeta({ ...meta, tally: sent }, checksum)];
+  constructor(session: number, checksum: Checksum, reusesChunks: boolean) {
+    this.#reusesChunks = reusesChunks;
+    this.#session = session;
+    this.#checksum = checksum;
   }
 
-  function unpack(key: Uint8Array, stored: Uint8Array): readonly FoundRecord[] {
-    if (acceptsBlocks && unpacker.isWhole(key)) return [[key, stored]];
-    const revisions: FoundRecord[] = [];
-    const isPacked = unpacker.take(key, stored, (main, sub, record, isDropped) => {
-      if (isDropped) return;
-      const own = revisionKey(main, sub);
-      const hasPointer = isInValueLog(record);
-      if (!hasPointer) writeRecordCrc(own, record, checksum);
-      revisions.push(shortLivedTuple(own, record, hasPointer));
-    });
-    return isPacked ? revisions : [[key, stored]];
+  add(key: Uint8Array, stored: Uint8Array): void {
+    put32(recordHeader, 0, key.length);
+    put32(recordHeader, 4, stored.length);
+    this.#write(recordHeader);
+    this.#write(key);
+    this.#write(stored);
   }
 
-  function* recordsIn(pairs: StoredPairs): Generator<FoundRecord, void, undefined> {
-    for (const [key, stored] of pairs) {
-      if (openRecord(key, stored, checksum) === undefined) throw corruptRecord(path, key);
-      if (key[0] === META_KEY[0]) {
-        yield metaRecord(key, stored);
-        continue;
-      }
-      found.add(key, stored);
-      for (const record of unpack(key, stored)) {
-        sent.add(record[0], record[1]);
-        yield record;
-      }
+  end(): void {
+    if (this.#filled > HEADER_BYTES) this.#endChunk();
+    const last = new Uint8Array(HEADER_BYTES + 4);
+    put32(last, HEADER_BYTES, this.#crc);
+    this.#complete.push(encodeChunk(last, KIND.end, this.#session, this.#offset, this.#checksum));
+  }
+
+  /** Removes and yields the chunks that are complete. */
+  *take(): Generator<Uint8Array, void, undefined> {
+    for (const chunk of this.#complete.splice(0)) {
+      yield chunk;
+      if (this.#reusesChunks && chunk.length === CHUNK_BYTES) this.#spare.push(chunk);
     }
   }
 
-  for await (const pairs of readAhead(iterator, 256)) yield recordsIn(pairs);
+  #write(bytes: Uint8Array): void {
+    let rest = bytes;
+    while (this.#filled + rest.length >= CHUNK_BYTES) {
+      const room = CHUNK_BYTES - this.#filled;
+      this.#chunk.set(rest.subarray(0, room), this.#filled);
+      this.#filled = CHUNK_BYTES;
+      this.#endChunk();
+      rest = rest.subarray(room);
+    }
+    this.#chunk.set(rest, this.#filled);
+    this.#filled += rest.length;
+  }
+
+  #endChunk(): void {
+    const chunk = this.#chunk.subarray(0, this.#filled);
+    this.#crc = this.#checksum(chunk.subarray(HEADER_BYTES), this.#crc);
+    this.#complete.push(encodeChunk(chunk, KIND.data, this.#session, this.#offset, this.#checksum));
+    this.#offset += this.#filled - HEADER_BYTES;
+    this.#chunk = this.#spare.pop() ?? new Uint8Array(CHUNK_BYTES);
+    this.#filled = HEADER_BYTES;
+  }
 }
 
-/** `inlineValue` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt. */
+const recordHeader = new Uint8Array(RECORD_HEADER_BYTES);
+
+/**
+ * Yields the chunks of a state. Splits blocks into single revisions, which every release of quorate can read, unless
+ * the receiver accepts whole blocks. Verifies all records, so that corruption does not spread to other members.
+ *
+ * `inlineValue` replaces the pointer in a record with the value. It returns `undefined` if the value is corrupt.
+ */
 export async function* streamOf(
   snapshot: DatabaseSnapshot,
   path: string,
@@ -142,56 +143,69 @@ export async function* streamOf(
   checksum: Checksum,
   inlineValue: (record: Uint8Array) => Uint8Array | undefined,
   acceptsBlocks: boolean = false,
+  reusesChunks: boolean = false,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  const payloadBytes = CHUNK_BYTES - HEADER_BYTES;
-  const chunk = new Uint8Array(payloadBytes);
-  let filled = 0;
-  let offset = 0;
-  let crc = 0;
-  const head = new Uint8Array(RECORD_HEADER_BYTES);
+  const writer = new ChunkWriter(session, checksum, reusesChunks);
+  const unpacker = new Unpacker();
+  const found = new KeyspaceChecksum();
+  const sent = new KeyspaceChecksum();
+  const reusedKey = new Uint8Array(REVISION_KEY_BYTES);
+  /** The revisions of a block from its first large value on. They are read one at a time, because they may have many megabytes. */
+  const unread: (readonly [main: number, sub: number, record: Uint8Array])[] = [];
+
+  function send(key: Uint8Array, stored: Uint8Array): void {
+    sent.add(key, stored);
+    writer.add(key, stored);
+  }
+
+  function sendRevision(main: number, sub: number, record: Uint8Array): void {
+    putRevisionKey(reusedKey, main, sub);
+    const stored = isInValueLog(record) ? inlineValue(record) : record;
+    if (stored === undefined) throw corruptRecord(path, reusedKey);
+    writeRecordCrc(reusedKey, stored, checksum);
+    send(reusedKey, stored);
+  }
+
+  function unpacked(main: number, sub: number, record: Uint8Array, isDropped: boolean): void {
+    if (isDropped) return;
+    if (unread.length > 0 || isInValueLog(record)) unread.push(shortLivedTuple(main, sub, record));
+    else sendRevision(main, sub, record);
+  }
+
+  function sendMeta(key: Uint8Array, stored: Uint8Array): void {
+    const meta = decodeMeta(stored, path, checksum);
+    const difference = meta.tally.describeMismatch(found);
+    if (difference !== undefined) throw stateCorrupt(`${path}: ${difference}`);
+    sent.highestMain = meta.tally.highestMain;
+    sent.highestSub = meta.tally.highestSub;
+    writer.add(key, encodeMeta({ ...meta, tally: sent }, checksum));
+  }
+
+  function sendRecord(key: Uint8Array, stored: Uint8Array): void {
+    if (openRecord(key, stored, checksum) === undefined) throw corruptRecord(path, key);
+    if (key[0] === META_KEY[0]) {
+      sendMeta(key, stored);
+      return;
+    }
+    found.add(key, stored);
+    if ((acceptsBlocks && unpacker.isWhole(key)) || !unpacker.take(key, stored, unpacked)) send(key, stored);
+  }
+
   const iterator = snapshot.iterate({});
   try {
-    for await (const records of recordsOf(iterator, path, checksum, acceptsBlocks)) {
-      for (const [key, found, hasPointer] of records) {
-        const stored = hasPointer === true ? inlineValue(found) : found;
-        if (stored === undefined) throw corruptRecord(path, key);
-        if (hasPointer === true) writeRecordCrc(key, stored, checksum);
-        const end = filled + RECORD_HEADER_BYTES + key.length + stored.length;
-        // Most records end within their chunk.
-        if (end < payloadBytes) {
-          put32(chunk, filled, key.length);
-          put32(chunk, filled + 4, stored.length);
-          chunk.set(key, filled + RECORD_HEADER_BYTES);
-          chunk.set(stored, end - stored.length);
-          filled = end;
-          continue;
-        }
-        put32(head, 0, key.length);
-        put32(head, 4, stored.length);
-        for (const part of [head, key, stored]) {
-          for (let at = 0; at < part.length; ) {
-            const count = Math.min(part.length - at, payloadBytes - filled);
-            chunk.set(part.subarray(at, at + count), filled);
-            filled += count;
-            at += count;
-            if (filled < payloadBytes) continue;
-            crc = checksum(chunk, crc);
-            yield encodeChunk(KIND.data, session, offset, chunk, checksum);
-            offset += filled;
-            filled = 0;
-          }
+    for await (const pairs of readAhead(iterator, 256)) {
+      for (const [key, stored] of pairs) {
+        sendRecord(key, stored);
+        if (unread.length === 0) continue;
+        for (const revision of unread.splice(0)) {
+          sendRevision(...revision);
+          yield* writer.take();
         }
       }
+      yield* writer.take();
     }
-    if (filled > 0) {
-      const rest = chunk.subarray(0, filled);
-      crc = checksum(rest, crc);
-      yield encodeChunk(KIND.data, session, offset, rest, checksum);
-      offset += filled;
-    }
-    const sum = new Uint8Array(4);
-    viewOf(sum).setUint32(0, crc);
-    yield encodeChunk(KIND.end, session, offset, sum, checksum);
+    writer.end();
+    yield* writer.take();
   } catch (error) {
     // Records that were skipped in a descriptor shortage look like corruption. Then this throws the real cause.
     await iterator.close();

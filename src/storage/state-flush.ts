@@ -109,7 +109,7 @@ export class Flush {
     inventory.revisionBytes += this.#grown.revisionBytes;
     inventory.namedBytes += this.#grown.namedBytes;
     inventory.blocks.change(this.#packer.blocks, this.#gone);
-    this.#reader.forgetBlock();
+    this.#reader.forgetBlocks();
   }
 
   #endsSlice(cost: number): boolean {

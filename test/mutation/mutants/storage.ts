@@ -314,6 +314,18 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "no reader creates an iterator" },
   },
   {
+    id: "prefetch-outlives-a-flush",
+    what: "a prefetched block is read after a flush has rewritten it",
+    edits: [{ in: "StateReader.forgetBlocks", find: "this.prefetched.clear();", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "have moved .*after.* a prefetch" },
+  },
+  {
+    id: "prefetch-spans-a-flush",
+    what: "a prefetch keeps blocks that a flush has rewritten meanwhile",
+    edits: [{ in: "StateBackend.readAhead", find: "meta === this.#meta", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "have moved .*during.* a prefetch" },
+  },
+  {
     id: "reclaim-writes-a-record",
     what: "space reclamation writes to the state, although the member survives its errors",
     edits: [

@@ -155,7 +155,7 @@ const scratch = new Uint8Array(100);
 
 describe("writeRecordKey", () => {
   const recordKey = (main: number, sub: number, isTombstone: boolean): Uint8Array =>
-    scratch.slice(0, writeRecordKey(scratch, main, sub, isTombstone));
+    scratch.slice(0, writeRecordKey(scratch, 0, main, sub, isTombstone));
   test("is main, underscore and sub, with a trailing t for a tombstone", () => {
     expect([...recordKey(0x1_0000_0002, 3, false)]).toEqual([0, 0, 0, 1, 0, 0, 0, 2, 0x5f, 0, 0, 0, 0, 0, 0, 0, 3]);
     expect([...recordKey(7, 0, true)]).toEqual([0, 0, 0, 0, 0, 0, 0, 7, 0x5f, 0, 0, 0, 0, 0, 0, 0, 0, 0x74]);

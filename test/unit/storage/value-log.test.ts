@@ -10,6 +10,7 @@ import { StoreError } from "../../../src/base/errors.ts";
 import { logIndex } from "../../../src/base/ids.ts";
 import { LargeRecord, type RevisionRecord } from "../../../src/base/large-record.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
+import type { Database } from "../../../src/platform/disk.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
@@ -472,6 +473,37 @@ describe(`large values (seed ${seed})`, () => {
     }
     await state.close();
     await values.close();
+  });
+
+  test.each(["after", "during"])("are found if they have moved %s a prefetch", async (when) => {
+    const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
+    await createState(disk, "state-1", at(0, 0), [], checksum);
+    const opening = vi.spyOn(disk, "openDatabase");
+    const values = await ValueLog.open({ disk, checksum, segmentBytes: SEGMENT }, []);
+    const state = await StateBackend.open({ disk, stateNumber: 1, checksum, values, valueCacheBytes: 0 });
+    await state.scan(() => {});
+    const flush = (): Promise<void> => state.flush(at(state.appliedIndex + 1, 1));
+    const mains = Array.from({ length: 100 }, (_, i) => i + 1);
+    for (const main of mains) {
+      writeLarge(state, main);
+      if (main % 10 === 0) await flush();
+    }
+    const moveValues = async (): Promise<void> => {
+      for (const main of mains) if (main % 10 !== 1) state.dropRevision(main, 0, RECORD_BYTES);
+      do await flush();
+      while (state.wantsFlush);
+    };
+    if (when === "during") {
+      const database: Database = await opening.mock.results[0]!.value;
+      const iterator = database.iterate({});
+      const close = (): Promise<void> => iterator.close().then(moveValues);
+      vi.spyOn(database, "iterate").mockReturnValueOnce({ next: (count) => iterator.next(count), close });
+    }
+    expect(await state.readAhead(1, 0)).toBe(when === "after" ? 100 : 10);
+    if (when === "after") await moveValues();
+    for (const main of mains.filter((each) => each % 10 === 1)) {
+      expect(payloadIn(state.readRevision(main, 0, false))).toEqual(payloadOf(main, LARGE_VALUE));
+    }
   });
 
   test("dead ones take no more space than live ones, plus two segments", async () => {
