@@ -10,7 +10,7 @@ import { isNotHttp1 } from "../transport/node/dial.ts";
 import { get } from "../transport/node/http-get.ts";
 import { dialHttp2, type Http2DialOptions } from "../transport/node/http2-client.ts";
 
-export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "signal" | "credentials"> &
+export type EtcdOptions = Omit<EtcdChannelOptions, "clock" | "timeoutMs" | "signal" | "credentials" | "isEtcd"> &
   Pick<ConnectionOptions, "username" | "password" | "token" | "exactlyOnce">;
 
 /**
@@ -57,7 +57,8 @@ export async function dialEtcd(
   const { timeoutMs, signal } = dialOptions;
   const caller = await dialHttp2(httpUrl(url), dialOptions);
   const credentials = credentialsOf(options);
-  return openEtcdChannel(caller, { ...options, clock, timeoutMs, signal, credentials });
+  const isEtcd = async (): Promise<boolean> => (await versionAt(url, dialOptions)) === "etcd";
+  return openEtcdChannel(caller, { ...options, clock, timeoutMs, signal, credentials, isEtcd });
 }
 
 /** Throws for an option that etcd does not support. */

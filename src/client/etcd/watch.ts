@@ -9,7 +9,6 @@ import {
 import { FRAME_PREFIX_BYTES, framed } from "../../protocol/etcd/framing.ts";
 import { WATCH } from "../../protocol/etcd/messages.ts";
 import { errorOf, GRPC, isTokenExpired } from "../../protocol/etcd/status.ts";
-import { ETCD_VERSION } from "../../protocol/etcd/version.ts";
 import type { ResponseHeader } from "../../protocol/key-value.ts";
 import type { WatchRequest, WireWatchResponse } from "../../protocol/watch.ts";
 import type { HttpCall } from "../../transport/http-client.ts";
@@ -18,6 +17,8 @@ import { WatchDeframer } from "./watch-deframer.ts";
 
 export interface EtcdWatchHost {
   readonly version: string;
+  /** False only if the server is certainly etcd. Never rejects. */
+  readonly mayBeQuorate: () => Promise<boolean>;
   readonly request: (path: string) => HttpCall;
   readonly noteActivity: () => void;
   readonly observeHeader: (header: ResponseHeader) => void;
@@ -157,9 +158,9 @@ export class EtcdWatch implements WatchStream {
       startRevision = this.#createdHeader.revision + 1;
     }
     this.#maxStartRevision = Math.max(this.#maxStartRevision, startRevision);
-    // etcd is slow to make fragments, so `WatchDeframer` makes them. A quorate member reports this version, and needs
-    // fragments to stay within its memory limit.
-    const fragment = create.fragment === true && this.#host.version === ETCD_VERSION;
+    // etcd is slow to make fragments, so `WatchDeframer` makes them. A quorate member needs them to stay within its
+    // memory limit.
+    const fragment = create.fragment === true && (await this.#host.mayBeQuorate());
     // etcd has no `resumed` option, so it reports the compaction again.
     if (!this.#isClosed) this.#send({ ...create, startRevision, fragment, resumed: undefined });
   }

@@ -1,11 +1,18 @@
 /** The channel to etcd, against a server that sends malformed responses or goes silent. */
+import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:http2";
+import { createServer as createTcpServer } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { deferred } from "../../../src/base/deferred.ts";
 import { mayReconnect } from "../../../src/client/endpoints.ts";
 import { openEtcdChannel } from "../../../src/client/etcd/channel.ts";
 import { EtcdWatch } from "../../../src/client/etcd/watch.ts";
+import { dialEtcd } from "../../../src/embed/connect-etcd.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
+import { FRAME_PREFIX_BYTES } from "../../../src/protocol/etcd/framing.ts";
+import { WATCH } from "../../../src/protocol/etcd/messages.ts";
+import { ETCD_VERSION } from "../../../src/protocol/etcd/version.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 import type { ClientChannel } from "../../../src/transport/client-channel.ts";
@@ -64,6 +71,32 @@ describe.each([
   test("fails authentication with a specific error", async () => {
     await expect(channelTo(answer, { name: "a", password: "b" })).rejects.toMatchObject(UNREADABLE);
   });
+});
+
+test.each([
+  ["etcd 3.6.0", "3.6.0", undefined, false],
+  ["an etcd of the version that quorate reports", ETCD_VERSION, { etcdserver: ETCD_VERSION }, false],
+  ["a quorate member", ETCD_VERSION, { etcdserver: ETCD_VERSION, quorate: "0.1.0" }, true],
+  ["a server without /version", ETCD_VERSION, undefined, true],
+])("a watch asks only for the fragments that the server may need: %s", async (_, version, body, fragment) => {
+  const status = [...STATUS, 18, version.length, ...encodeUtf8(version)];
+  const created = deferred<Uint8Array>();
+  const grpc = createServer().on("stream", (stream, headers) => {
+    stream.on("error", () => {});
+    stream.respond({ ":status": 200, "content-type": "application/grpc" }, { waitForTrailers: true });
+    stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
+    if (headers[":path"] === WATCH.path) stream.once("data", created.resolve);
+    else stream.end(message(status));
+  });
+  const http = createHttpServer((_, response) => response.writeHead(body ? 200 : 404).end(JSON.stringify(body)));
+  // The channel connects first, and `/version` follows on a connection of its own.
+  const servers = [grpc, http];
+  const port = await listen(createTcpServer((socket) => servers.shift()!.emit("connection", socket)));
+  const channel = await dialEtcd(`ws://127.0.0.1:${port}`, { timeoutMs: 20_000 }, {}, new NodeClock());
+  onTestFinished(() => channel.close());
+  channel.watch({ receive() {}, ended() {} }).request({ kind: "create", key, startRevision: 1, fragment: true });
+  const create = WATCH.request.decode((await created.promise).subarray(FRAME_PREFIX_BYTES));
+  expect(create.kind === "create" && create.fragment === true).toBe(fragment);
 });
 
 test("rejects a page far above the requested size before it arrives, unless it has only one key", async () => {
@@ -255,6 +288,7 @@ test("a watch that its receiver closes does not pause its cancelled call, which 
     { windowBytes: 1 },
     {
       version: "3.6.0",
+      mayBeQuorate: async () => false,
       request: () => call,
       noteActivity: ignore,
       observeHeader: ignore,

@@ -2,13 +2,10 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
-import { EtcdWatch } from "../../../src/client/etcd/watch.ts";
 import { FRAGMENT_BYTES, WatchDeframer } from "../../../src/client/etcd/watch-deframer.ts";
 import { FRAME_PREFIX_BYTES, framed } from "../../../src/protocol/etcd/framing.ts";
 import { WATCH } from "../../../src/protocol/etcd/messages.ts";
-import { ETCD_VERSION } from "../../../src/protocol/etcd/version.ts";
 import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
-import type { HttpCall } from "../../../src/transport/http-client.ts";
 
 /** A response with values of these sizes, as it is on the wire. */
 function frameOf(sizes: readonly number[], watchId: number = 1, fragment: boolean = false): Uint8Array {
@@ -79,29 +76,4 @@ test("throws if an event is longer than its response", () => {
   expect(() => deframe(concatBytes([torn, frameOf([1])]), 64 << 10)).toThrow(
     expect.objectContaining({ code: "INVALID_REQUEST" }),
   );
-});
-
-test.each([
-  ["3.5.21", false],
-  [ETCD_VERSION, true],
-])("asks a server of version %s for fragments: %s", (version, fragment) => {
-  const sent: Uint8Array[] = [];
-  const ignore = (): void => {};
-  const call = { write: (bytes: Uint8Array) => void sent.push(bytes) } as HttpCall;
-  const watch = new EtcdWatch(
-    { receive: ignore, ended: ignore },
-    {},
-    {
-      version,
-      request: () => call,
-      noteActivity: ignore,
-      observeHeader: ignore,
-      currentHeader: () => expect.fail("the watch has a start revision"),
-      authenticate: () => expect.fail("the watch is not rejected"),
-      ended: ignore,
-    },
-  );
-  watch.request({ kind: "create", key: encodeUtf8("k"), startRevision: 1, fragment: true });
-  const create = WATCH.request.decode(sent[0]!.subarray(FRAME_PREFIX_BYTES));
-  expect(create.kind === "create" && create.fragment === true).toBe(fragment);
 });
