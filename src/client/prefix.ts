@@ -62,7 +62,7 @@ export function prefixed<S extends { readonly key: Uint8Array; readonly rangeEnd
   return rangeEnd === undefined ? moved : { ...moved, rangeEnd: prefixedRangeEnd(prefix, rangeEnd) };
 }
 
-function strippedKeyValue(prefix: Uint8Array, kv: KeyValue): KeyValue {
+export function strippedKeyValue(prefix: Uint8Array, kv: KeyValue): KeyValue {
   return { ...kv, key: kv.key.slice(prefix.length) };
 }
 

@@ -15,6 +15,7 @@ import { Mutex } from "../../src/concurrency/mutex.ts";
 import { Session } from "../../src/concurrency/session.ts";
 import { Node } from "../../src/embed/node.ts";
 import type { Compare, LeaderKey } from "../../src/protocol/requests.ts";
+import { CONVERTED_AT_ONCE_MAX } from "../../src/transport/long-results.ts";
 import { openNode } from "../support/node.ts";
 import { services } from "../support/queue-services.ts";
 import { testSeed } from "../support/seed.ts";
@@ -350,4 +351,16 @@ describe("a namespace", () => {
     // The empty prefix is the client itself.
     expect((await client.namespace("").get("", { prefix: true })).kvs).toHaveLength(1);
   });
+});
+
+test("a long result loses its prefix too", async () => {
+  const namespace = (await open()).namespace("app/");
+  const names = Array.from({ length: CONVERTED_AT_ONCE_MAX + 1 }, (_, i) => String(i).padStart(4, "0"));
+  await Promise.all(names.map((name) => namespace.put(name, name)));
+  const { kvs, count } = await namespace.get("", { prefix: true });
+  const { prevKvs, deleted } = await namespace.delete("", { prefix: true, prevKv: true });
+  expect([count, deleted]).toEqual([names.length, names.length]);
+  for (const found of [kvs, prevKvs]) {
+    expect(found.map((kv) => kv.keyText() + kv.text())).toEqual(names.map((name) => name + name));
+  }
 });

@@ -43,6 +43,20 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     "transport/port-results",
   ),
   reads(
+    "response-overtakes-parts",
+    "a result is complete before its last parts are decoded",
+    { in: "PortChannels.#mustWait", find: 'message[0] === "response"', replace: "false" },
+    "each iteration decodes",
+    "transport/long-results",
+  ),
+  reads(
+    "undecoded-responses-pile-up",
+    "any number of responses wait to be decoded in slices",
+    { in: "SocketChannel.#onResponse", find: "!this.#isDecodingInSlices", replace: "true" },
+    "none piles up",
+    "transport/long-results",
+  ),
+  reads(
     "one-window",
     "a read of one key waits behind large results",
     { in: "PortListener.#sendInParts", find: "release === undefined", replace: "false" },
