@@ -275,6 +275,14 @@ test("a pong does not keep the chunk in which its ping came", async () => {
   expect(pong.mock.calls[0]![0].buffer.byteLength).toBe(1);
 });
 
+test("a short frame does not keep its slab", async () => {
+  const send = vi.spyOn(WebSocket.prototype, "send");
+  onTestFinished(() => send.mockRestore());
+  const [connection] = await rawWebSocket(new MemoryBudget(1 << 30));
+  connection.send(new Uint8Array(1 << 20).subarray(0, 5));
+  expect((send.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(Buffer.poolSize);
+});
+
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
   const budget = new MemoryBudget(1 << 30, () => true);
   const bytes = deferred<number>();
