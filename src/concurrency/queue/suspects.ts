@@ -7,7 +7,7 @@ import type { Clock } from "../../platform/clock.ts";
 import type { JobState } from "./format.ts";
 
 const SUSPECT_LOSSES = 2;
-/** A suspect holds back those of other workers only for this long, because it may be waiting for one of them. */
+/** A suspect holds back the others only for this long, because it may be waiting for one of them. */
 const OTHERS_WAIT_MS = 600_000;
 
 export function isSuspect({ losses }: Pick<JobState, "losses">): boolean {
@@ -20,7 +20,7 @@ type Worker = () => void;
 /** The suspects that a client's workers are claiming or running. */
 export class RunningSuspects {
   readonly #clock: Clock;
-  readonly #runs = new Map<Worker, { readonly since: number; readonly waiters: Set<Worker> }>();
+  readonly #runs = new Set<{ readonly since: number; readonly waiters: Set<Worker> }>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -28,20 +28,20 @@ export class RunningSuspects {
 
   allows(job: JobState, worker: Worker): boolean {
     if (!isSuspect(job)) return true;
-    for (const [owner, { since, waiters }] of this.#runs) {
-      if (owner !== worker && this.#clock.now() - since >= OTHERS_WAIT_MS) continue;
+    for (const { since, waiters } of this.#runs) {
+      if (this.#clock.now() - since >= OTHERS_WAIT_MS) continue;
       waiters.add(worker);
       return false;
     }
     return true;
   }
 
-  add(worker: Worker, ended: Promise<unknown>): void {
-    const waiters = new Set<Worker>();
-    this.#runs.set(worker, { since: this.#clock.now(), waiters });
+  add(ended: Promise<unknown>): void {
+    const run = { since: this.#clock.now(), waiters: new Set<Worker>() };
+    this.#runs.add(run);
     const remove = (): void => {
-      this.#runs.delete(worker);
-      for (const waiter of waiters) waiter();
+      this.#runs.delete(run);
+      for (const waiter of run.waiters) waiter();
     };
     ended.then(remove, remove);
   }

@@ -193,7 +193,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "large-claim",
     "a claim has any number of jobs",
-    { in: "QueueWorker.#choose", find: "CLAIM_JOBS_MAX", replace: "Infinity" },
+    { in: "QueueWorker.#choose", find: "this.#claimJobsMax", replace: "Infinity" },
     "reads are bounded",
   ),
   worker(
@@ -262,6 +262,18 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "key has gone during a lost attempt",
   ),
   queue(
+    "recovered-committed",
+    "a resent commit takes a claim that a recovery has undone for committed",
+    { in: "finish", find: "claimant?.session.isAlive === true", replace: "true" },
+    "a recovery has undone the claim",
+  ),
+  queue(
+    "finish-needs-space",
+    "a job runs again and again in a full etcd",
+    { in: "finish", find: "ops.length === 0", replace: "false" },
+    "a full etcd",
+  ),
+  queue(
     "late-commit-false",
     "a commit is false although it may still be applied",
     { in: "finish", find: "if (uncertain !== undefined) throw", replace: "if (false) throw" },
@@ -306,8 +318,14 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "timeouts-free",
     "no timeout costs an attempt",
-    { in: "JobRun.#showsOutage", find: 'StoreError.is(error, "DEADLINE_EXCEEDED")', replace: "false" },
+    { in: "JobRun.#showsOutage", find: 'error.code === "DEADLINE_EXCEEDED"', replace: "false" },
     "in a healthy cluster",
+  ),
+  queue(
+    "other-outage-free",
+    "an outage of another cluster costs no attempt",
+    { in: "JobRun.#showsOutage", find: "this.#startedAt", replace: "0" },
+    "another cluster",
   ),
   worker(
     "outage-costs",
@@ -351,7 +369,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   ),
   worker(
     "suspects-deadlock",
-    "a job with two losses holds back one of another queue for ever",
+    "a job with two losses holds back another one for ever",
     { in: "RunningSuspects.allows", find: "OTHERS_WAIT_MS", replace: "Infinity" },
     "for ten minutes",
   ),
