@@ -5,7 +5,7 @@ import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
 import { IDLE_CASES } from "./idle.ts";
-import { BULLMQ, COUNTER_CASE, JOBS_CASES, LONE_CASES, STM } from "./jobs.ts";
+import { BULLMQ, COUNTER_CASES, JOBS_CASES, LONE_CASES, STM } from "./jobs.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER, PREFIX_CASES } from "./loads.ts";
@@ -110,7 +110,8 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
     add(`Queue, ${name}: jobs/s`, ratio("jobs", name, "opsPerSecond", BULLMQ), "x BullMQ", ">=", 1);
   }
   for (const name of LONE_CASES) add(`Queue, ${name}`, of("quorate", "jobs", name, "entries"), "log entries", "<=", 3);
-  add(`increment, ${COUNTER_CASE}: ops/s`, ratio("counter", COUNTER_CASE, "opsPerSecond", STM), "x stm", ">=", 100);
+  for (const name of COUNTER_CASES)
+    add(`increment, ${name}: ops/s`, ratio("counter", name, "opsPerSecond", STM), "x stm", ">=", 100);
   add("many watchers: ops/s", ratio("watch-many", "100 clients", "opsPerSecond"), "x etcd", ">=", 2.5);
   const crowd = ratio("kubernetes", SERVING, "membersSeconds");
   add("Kubernetes API server: CPU time of the members", crowd, "x etcd", "<=", 1.1);
