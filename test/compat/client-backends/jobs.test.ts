@@ -5,7 +5,7 @@ import { increment, type Job, op, Queue, rateLimit } from "../../../src/index.ts
 import { budget } from "../../support/budget.ts";
 import { quorate } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
-import { runService, strikesWith } from "../../support/job-programs.ts";
+import { runService, SCRIPTS, type Strike, strikesWith } from "../../support/job-programs.ts";
 import { abandonLocks, openClient, openNode } from "../../support/node.ts";
 import { failedOf, untilAborted } from "../../support/queues.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
@@ -20,10 +20,11 @@ test("each job commits once or is failed, no number is given twice, and no limit
   const binary = realEtcd();
   if (binary === undefined) return skip(NO_ETCD);
   await using cluster = await EtcdCluster.start(binary, 3);
+  const examples = budget([], SCRIPTS).map((strikes): [Strike[]] => [strikes]);
   // A run in real time does not repeat, so shrinking would not help.
   await fc.assert(
     fc.asyncProperty(STRIKES, (strikes) => onEtcd(cluster, (target) => runService(target, strikes))),
-    { seed: testSeed(), numRuns: RUNS, unbiased: true, endOnFailure: true },
+    { seed: testSeed(), numRuns: RUNS, examples, unbiased: true, endOnFailure: true },
   );
 }, 900_000);
 

@@ -1,21 +1,21 @@
-/** Mutants of `Queue`, `increment` and `rateLimit`. */
+/** Mutants of `Queue`, `increment` and `rateLimit`. Those of the weights are in lock-queue.ts, except two. */
 import type { Edit } from "../../support/mutate.ts";
 import type { Mutant } from "../mutant.ts";
 
 const foundIn =
   (file: string) =>
-  (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  (id: string, what: string, edit: Edit | readonly Edit[], name: string): Mutant => ({
     id: `jobs-${id}`,
     what,
-    edits: [edit],
+    edits: [edit].flat(),
     probe: { kind: "rule", file, name },
   });
 const counter = foundIn("test/unit/concurrency/counters.test.ts");
 const queue = foundIn("test/unit/concurrency/queue.test.ts");
 const worker = foundIn("test/robustness/simulation/queue-workers.test.ts");
 /** The property test must find it. */
-const underFaults = (id: string, what: string, edit: Edit): Mutant =>
-  foundIn("test/robustness/simulation/jobs.test.ts")(id, what, edit, "each job commits once");
+const underFaults = (id: string, what: string, ...edits: Edit[]): Mutant =>
+  foundIn("test/robustness/simulation/jobs.test.ts")(id, what, edits, "each job commits once");
 
 export const JOBS_MUTANTS: readonly Mutant[] = [
   counter(
@@ -49,28 +49,22 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     },
     "denial of an earlier read",
   ),
-  counter(
-    "resent",
-    "a write whose response is lost is resent",
-    {
-      in: "KeyUpdates.#commitBatch",
-      find: "this.#noteNotWritten(); throw error;",
-      replace: "this.#noteNotWritten(); return client.send(swap, options());",
-    },
-    "does not resend",
-  ),
+  underFaults("resent", "a write whose response is lost is resent", {
+    in: "KeyUpdates.#commitBatch",
+    find: "this.#noteNotWritten(); throw error;",
+    replace: "this.#noteNotWritten(); return client.send(swap, options());",
+  }),
   counter(
     "shortest-timeout",
     "the first caller's timeout ends the batch",
     { in: "KeyUpdates.#commitBatch", find: "Math.max(deadline, call.deadline)", replace: "deadline || call.deadline" },
     "fails no other",
   ),
-  counter(
-    "abort-ends-batch",
-    "one caller's abort cancels the batch",
-    { in: "KeyUpdates.remove", find: "this.#batch.size === 0", replace: "true" },
-    "fails no other",
-  ),
+  underFaults("abort-ends-batch", "one caller's abort cancels the batch", {
+    in: "KeyUpdates.remove",
+    find: "this.#batch.size === 0",
+    replace: "true",
+  }),
   counter(
     "abandoned-batch",
     "a batch without callers delays the next one",
@@ -107,12 +101,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "increment", find: "Number.isSafeInteger(sum)", replace: "true" },
     "no safe integer",
   ),
-  counter(
-    "denial-writes",
-    "a denial writes its window",
-    { in: "rateLimit", find: "{ result: { allowed: false,", replace: "{ state: window, result: { allowed: false," },
-    "a denial writes nothing",
-  ),
+  underFaults("denial-writes", "a denial writes its window", {
+    in: "rateLimit",
+    find: "{ result: { allowed: false,",
+    replace: "{ state: window, result: { allowed: false,",
+  }),
   underFaults("limit-exceeded", "a window allows one call too many", {
     in: "rateLimit",
     find: "cost > left",
@@ -124,12 +117,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "WINDOW", find: "ttl, ignoreLease: ttl === undefined", replace: "ttl: ttl ?? 61" },
     "one lease for a window",
   ),
-  queue(
-    "no-deduplication",
-    "an id does not deduplicate",
-    { in: "Queue.#prepare", find: '[boundTo(prefix, compare.version(key, "=", 0))]', replace: "[]" },
-    "an id deduplicates",
-  ),
+  underFaults("no-deduplication", "an id does not deduplicate", {
+    in: "Queue.#prepare",
+    find: '[boundTo(prefix, compare.version(key, "=", 0))]',
+    replace: "[]",
+  }),
   queue(
     "add-namespace",
     "a job lands in the namespace of its transaction, where no worker looks",
@@ -160,12 +152,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "choose", find: 'job.folder === "delayed"', replace: "true" },
     "judges a delayed job",
   ),
-  worker(
-    "delayed-early",
-    "a delayed job runs before it is due",
-    { in: "choose", find: 'job.folder === "delayed"', replace: "false" },
-    "judges a delayed job",
-  ),
+  underFaults("delayed-early", "a delayed job runs before it is due", {
+    in: "choose",
+    find: 'job.folder === "delayed"',
+    replace: "false",
+  }),
   worker(
     "no-wake-up",
     "a put does not lower the start of the next read",
@@ -193,8 +184,32 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "large-claim",
     "a claim has any number of jobs",
-    { in: "QueueWorker.#choose", find: "this.#claimJobsMax", replace: "Infinity" },
+    { in: "QueueWorker.#places", find: "this.#claimJobsMax", replace: "Infinity" },
     "reads are bounded",
+  ),
+  worker(
+    "long-backlog-watched",
+    "a worker watches a long backlog",
+    { in: "Backlog.#noteReady", find: "count >= LONG_KEYS", replace: "false" },
+    "does not watch a long backlog",
+  ),
+  worker(
+    "never-watches-again",
+    "a worker does not watch a backlog that was long",
+    { in: "Backlog.#noteReady", find: "this.#shortened?.resolve();", replace: "" },
+    "does not watch a long backlog",
+  ),
+  worker(
+    "claim-waits",
+    "a claim waits for the finish before it",
+    { in: "QueueWorker.#places", find: "this.#finishing.size", replace: "0" },
+    "does not wait for a finish",
+  ),
+  worker(
+    "always-ahead",
+    "a worker keeps claiming jobs that it gives back",
+    { in: "QueueWorker.#runClaimed", find: "this.#claimsAhead = false;", replace: "" },
+    "goes on after its commit",
   ),
   worker(
     "no-ranks",
@@ -220,18 +235,16 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "choose", find: "rank === 0 &&", replace: "" },
     "prefers overdue",
   ),
-  worker(
-    "claim-unfenced",
-    "two workers claim one job",
-    { in: "claim", find: "[isUnchanged(job)]", replace: "[]" },
-    "do not both get it",
-  ),
-  worker(
-    "claim-unregistered",
-    "a worker without a key claims jobs",
-    { in: "claim", find: 'compare.version(format.workerKey(worker), ">", 0)', replace: "[]" },
-    "whose key is gone",
-  ),
+  underFaults("claim-unfenced", "two workers claim one job", {
+    in: "claim",
+    find: "[isUnchanged(job)]",
+    replace: "[]",
+  }),
+  underFaults("claim-unregistered", "a worker without a key claims jobs", {
+    in: "claim",
+    find: "[isRegistered]",
+    replace: "[]",
+  }),
   worker(
     "claim-not-found",
     "a resent claim does not find the first one",
@@ -249,18 +262,16 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     find: ".if(isUnchanged(job), ...conditions)",
     replace: ".if(...conditions)",
   }),
-  queue(
-    "resent-commit-lost",
-    "a resent commit does not see that it has committed",
-    { in: "finish", find: "uncertain !== undefined && worker.kvs.length > 0", replace: "false" },
-    "finds that it has committed",
-  ),
-  queue(
-    "orphan-committed",
-    "a resent commit takes a requeued job for committed",
-    { in: "finish", find: "worker.kvs.length > 0", replace: "true" },
-    "key has gone during a lost attempt",
-  ),
+  underFaults("resent-commit-lost", "a resent commit does not see that it has committed", {
+    in: "finish",
+    find: "uncertain !== undefined && worker.kvs.length > 0",
+    replace: "false",
+  }),
+  underFaults("orphan-committed", "a resent commit takes a requeued job for committed", {
+    in: "finish",
+    find: "worker.kvs.length > 0",
+    replace: "true",
+  }),
   queue(
     "recovered-committed",
     "a resent commit takes a claim that a recovery has undone for committed",
@@ -273,24 +284,21 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "finish", find: "ops.length === 0", replace: "false" },
     "a full etcd",
   ),
-  queue(
-    "late-commit-false",
-    "a commit is false although it may still be applied",
-    { in: "finish", find: "if (uncertain !== undefined) throw", replace: "if (false) throw" },
-    "and not false",
-  ),
-  queue(
-    "false-commit-finishes",
-    "a false commit becomes a plain finish",
-    { in: "JobRun.#settle", find: "thrown ?? this.#commitFailure", replace: "thrown" },
-    "never becomes a plain finish",
-  ),
-  queue(
-    "commit-not-awaited",
-    "a run ends before its commit",
-    { in: "JobRun.#settle", find: "await this.#committing;", replace: "" },
-    "never becomes a plain finish",
-  ),
+  underFaults("late-commit-false", "a commit is false although it may still be applied", {
+    in: "finish",
+    find: "if (uncertain !== undefined) throw",
+    replace: "if (false) throw",
+  }),
+  underFaults("false-commit-finishes", "a false commit becomes a plain finish", {
+    in: "JobRun.#settle",
+    find: "thrown ?? this.#commitFailure",
+    replace: "thrown",
+  }),
+  underFaults("commit-not-awaited", "a run ends before its commit", {
+    in: "JobRun.#settle",
+    find: "await this.#committing;",
+    replace: "",
+  }),
   queue(
     "flat-backoff",
     "the backoff does not double",
@@ -327,12 +335,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "JobRun.#showsOutage", find: "this.#startedAt", replace: "0" },
     "another cluster",
   ),
-  worker(
-    "outage-costs",
-    "an error from an outage costs an attempt",
-    { in: "JobRun.#retryOrFail", find: "this.#showsOutage(error)", replace: "false" },
-    "uses up no attempt",
-  ),
+  underFaults("outage-costs", "an error from an outage costs an attempt", {
+    in: "JobRun.#retryOrFail",
+    find: "this.#showsOutage(error)",
+    replace: "false",
+  }),
   underFaults("loss-is-attempt", "a lost worker costs an attempt", {
     in: "requeueLost",
     find: "{ ...job, losses }",
@@ -355,12 +362,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "requeueOrphans", find: "job.worker === own ||", replace: "" },
     "own unused claim",
   ),
-  worker(
-    "suspects-together",
-    "jobs with two losses run together",
-    { in: "isSuspect", find: "losses >= SUSPECT_LOSSES", replace: "false" },
-    "fails alone",
-  ),
+  underFaults("suspects-together", "jobs with two losses run together", {
+    in: "isSuspect",
+    find: "losses >= SUSPECT_LOSSES",
+    replace: "false",
+  }),
   worker(
     "suspects-by-queue",
     "jobs with two losses run together if their queues differ",
@@ -385,34 +391,27 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "RunningSuspects.allows", find: "waiters.add(worker);", replace: "" },
     "one after the other",
   ),
-  worker(
-    "endless-losses",
-    "a job that kills its process never fails",
-    { in: "requeueLost", find: "losses < LOSSES_MAX", replace: "true" },
-    "fails alone",
-  ),
-  worker(
-    "losses-add-up",
-    "losses count although an attempt was between them",
-    { in: "JobRun.#retryOrFail", find: ", losses: 0", replace: "" },
-    "losses in a row",
-  ),
+  underFaults("endless-losses", "a job that kills its process never fails", {
+    in: "requeueLost",
+    find: "losses < LOSSES_MAX",
+    replace: "true",
+  }),
+  underFaults("losses-add-up", "losses count although an attempt was between them", {
+    in: "JobRun.#retryOrFail",
+    find: ", losses: 0",
+    replace: "",
+  }),
   worker(
     "session-loss-free",
     "a job that outlasts its session costs no loss",
     { in: "JobRun.#settle", find: "this.#isLost", replace: "false" },
     "outlasts its session",
   ),
-  worker(
-    "aborted-return-finishes",
-    "a return after an abort finishes the job",
-    {
-      in: "JobRun.#settle",
-      find: "this.#stopped.aborted",
-      replace: "false",
-    },
-    "is no finish",
-  ),
+  underFaults("aborted-return-finishes", "a return after an abort finishes the job", {
+    in: "JobRun.#settle",
+    find: "this.#stopped.aborted",
+    replace: "false",
+  }),
   worker(
     "no-grace",
     "a stop aborts the jobs at once",
@@ -425,12 +424,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "register", find: "!session.startJob(", replace: "false && !session.startJob(" },
     "waits five seconds",
   ),
-  worker(
-    "starts-after-stop",
-    "a stopped worker starts a job",
-    { in: "QueueWorker.#claimAndRun", find: "this.#context.ended === undefined &&", replace: "" },
-    "claim was in flight",
-  ),
+  underFaults("starts-after-stop", "a stopped worker starts a job", {
+    in: "QueueWorker.#runClaimed",
+    find: "this.#context.ended === undefined &&",
+    replace: "",
+  }),
   worker(
     "stop-hangs",
     "an outage keeps a worker from stopping",
@@ -473,10 +471,70 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "UnclaimedRuns.noteRun", find: 'outcome === "no space"', replace: "false" },
     "need space to commit",
   ),
-  worker(
-    "stop-costs",
-    "an error from a stop costs an attempt",
-    { in: "JobRun.#retryOrFail", find: "this.#showsStop(error)", replace: "false" },
-    "that it causes",
+  underFaults("stop-costs", "an error from a stop costs an attempt", {
+    in: "JobRun.#retryOrFail",
+    find: "this.#showsStop(error)",
+    replace: "false",
+  }),
+  underFaults(
+    "live-claims-move",
+    "a worker requeues the jobs of a live worker",
+    { in: "requeueOrphans", find: "!workers.includes(job.worker)", replace: "true" },
+    { in: "requeueOrphans", find: '[compare.version(format.workerKey(job.worker), "=", 0)]', replace: "[]" },
   ),
+  underFaults("unclaimed-unfenced", "an unclaimed job commits although another worker has it", {
+    in: "finish",
+    find: ".if(isUnchanged(job),",
+    replace: ".if(claimant === undefined ? [] : isUnchanged(job),",
+  }),
+  underFaults("claim-expires", "a claim ends with the lease of its worker", {
+    in: "claim",
+    find: "runningValue(job))",
+    replace: 'runningValue(job), { lease: BigInt("0x" + worker) })',
+  }),
+  underFaults("finish-keeps-data", "a finish leaves the data of its job", {
+    in: "finish",
+    find: "op.delete(format.dataKey(job.id)),",
+    replace: "",
+  }),
+  underFaults("throw-is-free", "a throw costs no attempt", {
+    in: "JobRun.#retryOrFail",
+    find: "{ ...job, attempts: job.attempts + 1,",
+    replace: "{ ...job,",
+  }),
+  underFaults("failure-dropped", "a job that fails is dropped", {
+    in: "fail",
+    find: "op.delete(dataKey), put)",
+    replace: "op.delete(dataKey))",
+  }),
+  underFaults("requeue-unfenced", "a worker requeues a job that it has lost", {
+    in: "move",
+    find: ".if(isUnchanged(job), conditions)",
+    replace: ".if(conditions)",
+  }),
+  underFaults("too-many-runs", "a job starts before a place is free", {
+    in: "QueueWorker.#runClaimed",
+    find: "this.#runs.size < this.#options.concurrency",
+    replace: "true",
+  }),
+  underFaults("unknown-is-rejected", "an increment whose response is lost says that it has changed nothing", {
+    in: "update",
+    find: "call.isWriting ?",
+    replace: "false ?",
+  }),
+  underFaults("window-early", "each call opens a new window", {
+    in: "rateLimit",
+    find: "now < stored.until",
+    replace: "false",
+  }),
+  underFaults("weight-is-one", "a holder takes one permit, whatever its weight", {
+    in: "markOf",
+    find: "weight === 1",
+    replace: "true",
+  }),
+  underFaults("weight-need-not-fit", "a waiter needs only one free permit", {
+    in: "mayHold",
+    find: "weight <=",
+    replace: "1 <=",
+  }),
 ];
