@@ -442,6 +442,12 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "drain it without repeats",
   ),
   worker(
+    "full-close-ignored",
+    "a worker without a session starts jobs while its client closes",
+    { in: "QueueWorker.#runUnclaimed", find: "client.host.sessions.isClosing", replace: "false" },
+    "without a session waits",
+  ),
+  worker(
     "full-any-rank",
     "each rank runs unclaimed jobs",
     { in: "UnclaimedRuns.allows", find: "rankOf(job, index, count) === 0", replace: "true" },
