@@ -4,7 +4,6 @@ import { crc32c } from "../base/crc32c.ts";
 import { StoreError } from "../base/errors.ts";
 import { revision } from "../base/ids.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
-import { TOP } from "../protocol/range.ts";
 import type { HashKvResult } from "../protocol/responses.ts";
 import { RecordList } from "./record-list.ts";
 import type { Store } from "./store.ts";
@@ -48,7 +47,7 @@ export function* hashKv(
    */
   const isSpare: boolean[] = [];
   let keepsAny = false;
-  yield* store.walk({ single: false, low: "", high: TOP }, budget, (key) => {
+  yield* keys.visitAll(budget, (key) => {
     const newest = keys.findRecord(key, at);
     const isKept = newest >= 0 && keys.versionOf(key, newest) !== 0;
     if (isKept) keepsAny = true;

@@ -136,6 +136,22 @@ describe("hashKv", () => {
     expect(resultOrCode(() => member.ask({ kind: "hashKv", revision: 4 }))).toMatchObject({ hashRevision: 4 });
   });
 
+  test("a hash in progress is unaffected by keys that go, and by new keys that take their numbers", () => {
+    for (let steps = 0; steps < 10; steps++) {
+      const member = new Member();
+      for (const name of "aAbBcC") put(member, name, "1");
+      member.ask({ kind: "deleteRange", key: bytes("A"), rangeEnd: bytes("Z") });
+      put(member, "a", "2");
+      member.ask({ kind: "compact", revision: member.machine.revision });
+      const expected = hashAt(member);
+      const read = member.machine.startHashKv(0);
+      for (let i = 0; i < steps; i++) read.step(1);
+      member.dropAll();
+      for (const name of "xy") put(member, name, "later");
+      expect(finishRead(read, 1)).toMatchObject({ hash: expected });
+    }
+  });
+
   test("a hash in progress is unaffected by writes and compactions", () => {
     const member = program();
     const expected = hashAt(member);
