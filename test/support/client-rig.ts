@@ -147,7 +147,8 @@ export class Rig {
 function tap(connection: Connection, sent: Uint8Array[], receivedBytes = (): number => 0): Connection {
   const send = connection.send.bind(connection);
   connection.send = (frame) => {
-    sent.push(frame.slice());
+    // The copy has as large a buffer as the frame.
+    sent.push(structuredClone(frame));
     send(frame);
   };
   return Object.defineProperty(connection, "receivedBytes", { get: receivedBytes });

@@ -57,6 +57,13 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     "transport/long-results",
   ),
   reads(
+    "frame-holds-more",
+    "a frame that waits holds several times the memory that it counts",
+    { in: "SocketSession.#respond", find: "2 * bytes.length < bytes.buffer.byteLength", replace: "false" },
+    "in little more memory",
+    "transport/client-listener",
+  ),
+  reads(
     "one-window",
     "a read of one key waits behind large results",
     { in: "PortListener.#sendInParts", find: "release === undefined", replace: "false" },

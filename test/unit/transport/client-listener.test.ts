@@ -11,9 +11,10 @@ import {
   decodeServerHello,
   encodeClientHello,
   encodeRequest,
+  encodeResponse,
 } from "../../../src/protocol/codec.ts";
 import type { PutRequest } from "../../../src/protocol/requests.ts";
-import { FROM_CLIENT, FROM_SERVER, readLeader } from "../../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FROM_SERVER, RESPONSE_HEADER, readLeader } from "../../../src/transport/client-wire.ts";
 import { PUT_ANSWER, type RawConnection, Rig, responseOf, STAMP } from "../../support/client-rig.ts";
 import { testSeed } from "../../support/seed.ts";
 
@@ -311,6 +312,27 @@ describe("the handler", () => {
     expect(raw.messages.map((message) => readResponse(message).call)).toEqual([1, 2, 3]);
     expect(frames()).toBe(1);
   });
+
+  test.each([0, 100])(
+    "a long response follows the earlier ones, in little more memory than its length: %d",
+    async (size) => {
+      const rig = await Rig.open();
+      const raw = await greeted(rig);
+      raw.send(call(1), call(2), call(3));
+      await rig.until(() => rig.held.length === 3);
+      const at = revision(5);
+      const [key, value] = [Uint8Array.of(1), new Uint8Array(size).fill(2)];
+      const kvs = Array(2_000).fill({ key, createRevision: at, modRevision: at, version: 1, value, lease: NO_LEASE });
+      const long = responseOf({ kind: "range", revision: at, count: kvs.length, more: false, kvs });
+      const before = rig.sentByServer.length;
+      for (const [i, response] of [PUT_ANSWER, long, PUT_ANSWER].entries()) rig.held[i]!.resolve(response);
+      await rig.until(() => raw.messages.length === 3);
+      expect(raw.messages.map((message) => readResponse(message).call)).toEqual([1, 2, 3]);
+      expect(Buffer.compare(raw.messages[1]!.subarray(RESPONSE_HEADER), encodeResponse(long, STAMP))).toBe(0);
+      const frame = rig.sentByServer.slice(before).find(({ length }) => length > kvs.length)!;
+      expect(frame.buffer.byteLength).toBeLessThan(3 * frame.length);
+    },
+  );
 
   test("synchronous requests bypass the handler, and those of one frame get one response frame", async () => {
     const responses = [GOT, undefined, new StoreError("EMPTY_KEY"), GOT];
