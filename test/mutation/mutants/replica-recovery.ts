@@ -51,6 +51,17 @@ export const REPLICA_RECOVERY_MUTANTS: readonly Mutant[] = [
     "wrong-gone",
   ),
   pilot(
+    "seal-without-target-is-evidence",
+    "without a target, a seal lets recover found a generation that runs elsewhere",
+    {
+      in: "objectionOfSilence",
+      find: "contents !== undefined && (isSealed || !mayHaveLeader(contents))",
+      replace: "isSealed || (contents !== undefined && !mayHaveLeader(contents))",
+    },
+    "if no target shows",
+    "gone",
+  ),
+  pilot(
     "recover-dials-some",
     "recover dials only some of the discovered addresses",
     { in: "nextSearch", find: "facts.isRecovering", replace: "false" },

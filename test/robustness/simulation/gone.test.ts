@@ -133,6 +133,16 @@ describe("recover", () => {
     await rig.start(["a"]);
     expect(await recover(rig, "a")).toMatchObject({ generation: 2, mayLose: undefined });
   });
+
+  test("needs evidence after a clean stop if no target shows that the cluster has not gone on", async () => {
+    const rig = await started(6, THREE, withList);
+    await rig.world.runFor(INTERVAL_MS);
+    await rig.world.settle(Promise.all(THREE.map((host) => rig.replicas.close(host))), 30_000);
+    partition(rig, ["a"], ["b", "c"]);
+    await rig.start(THREE, { backup: undefined });
+    await recover(rig, "b", { gone: ["a"] });
+    await expect(recover(rig, "a")).rejects.toThrow(`no replica responds at ${urlsOf(["b", "c"]).join(", ")}, so`);
+  });
 });
 
 describe("on a volume that caches its listings", () => {
