@@ -266,8 +266,9 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
       const voters = running.filter(({ member }) => !member.isLearner);
       const isPartitioned = voters.length >= 3 && voters.some((voter) => isPartlyReachable(voter, responding));
       const action = isPartitioned ? "Some voters run, but cannot reach each other. Check the network." : undefined;
-      // With `voters: 1`, the application has chosen this.
-      return once(status !== undefined && status.voters > 1 && status.failureTolerance <= limit, STATUS, { action });
+      // With `voters: 1`, the application has chosen this. Without a leader, the cluster has stopped already.
+      const isServing = responding.some(({ now }) => now.isLeaderless !== 1);
+      return once(isServing && (status?.voters ?? 0) > 1 && status!.failureTolerance <= limit, STATUS, { action });
     },
   },
   NoZoneFailureTolerance: {

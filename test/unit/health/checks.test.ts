@@ -440,6 +440,14 @@ test.each([
   expect(issues.find(({ id }) => id === "NoFailureTolerance")!.action).toContain(advice);
 });
 
+test("a cluster that has stopped is not said to stop at the next failure", () => {
+  const survivor = member(1, { autopilot: { ...AUTOPILOT, failureTolerance: 0 } });
+  const leaderless = { ...survivor, now: { ...survivor.now!, isLeader: 0, isLeaderless: 1 } };
+  const found = checkHealth([leaderless, member(2, silent), member(3, silent)]).map(({ id }) => id);
+  expect(found).toContain("NoLeader");
+  expect(found).not.toContain("NoFailureTolerance");
+});
+
 test("event loop lag is not blamed on the disk", () => {
   const found = checkHealth(with3({ eventLoopLagUs: 120_000, medianFsyncP99Us: 230_000 }));
   expect(found.map(({ id }) => id)).toEqual(["EventLoopLag"]);
