@@ -20,7 +20,6 @@ export function adviceOf(
     if (!isHere && recoverTargetCommand !== undefined) return `${runOwn(recoverTargetCommand + flags)} ${guide}`;
     return `${peerUrl === undefined ? "call `node.recover()`" : run("recover", flags)} ${guide}`;
   };
-  const recoverHere = recoverWith([], true);
   const offline = `stop this replica, and ${runOwn(recoverCommand)}`;
   // Prefer a snapshot through the client address, because a platform may delete the directory of a replica that stops.
   const save = (clientUrl: string | undefined): string | undefined =>
@@ -31,8 +30,7 @@ export function adviceOf(
     bootstrap: run("bootstrap"),
     recover: recoverWith([], false),
     recoverWith,
-    recoverHere,
-    unseal: recoverCommand === undefined ? recoverHere : offline,
+    unseal: recoverCommand === undefined ? recoverWith([], true) : offline,
     save,
     restore: runOwn(`quorate snapshot restore FILE --data-dir NEW_DIR --name ${shellWord(name)}`),
   };

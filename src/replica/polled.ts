@@ -1,17 +1,12 @@
 /** Polls functions that may fail, hang, or return anything: discovery, and the read of the backup target. */
 import { messageOf } from "../base/errors.ts";
-import type { Clock } from "../platform/clock.ts";
-import type { Logger } from "../platform/log.ts";
-import type { Random } from "../platform/random.ts";
+import type { World } from "../platform/world.ts";
 import { formatAddress, parseAddress, parseReachableAddress } from "../transport/address.ts";
 import { DISCOVERED_MAX } from "./search.ts";
 
 const DISCOVERY_TIMEOUT_MS = 10_000;
 
-export interface HookWorld {
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly log: Logger;
+export interface HookWorld extends Pick<World, "clock" | "random" | "log"> {
   /** Called when a call of the polled function has ended. */
   readonly onChange: () => void;
 }

@@ -185,11 +185,7 @@ export function targetCall(facts: ReplicaFacts): { readonly lists: boolean; read
 export function startupOf(facts: ReplicaFacts, search: Search): [EmptyReplica, readonly Peer[]] {
   const { config, reports, found } = facts;
   const self: EmptyReplica = {
-    instance: config.instance,
-    name: config.name,
-    authority: config.authority,
-    advice: config.advice,
-    isInPod: config.isInPod,
+    ...config,
     obstacle: search.failure ?? (search.isComplete ? undefined : "looking for the other replicas"),
     earlierObjection: search.earlierObjection,
     periodsSearched: periodsSearched(search, facts),

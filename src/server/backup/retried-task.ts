@@ -16,9 +16,8 @@ export class RetriedTask {
   /** How many runs in a row have failed. 0 while nothing is due. */
   failures = 0;
   readonly #options: RetriedTaskOptions;
-  #state:
-    | { readonly kind: "idle" | "running" }
-    | { readonly kind: "waiting"; readonly at: number; readonly timer: Timer } = { kind: "idle" };
+  #isRunning = false;
+  #next: { readonly at: number; readonly timer: Timer } | undefined;
   #retryAt = 0;
 
   constructor(options: RetriedTaskOptions) {
@@ -27,22 +26,14 @@ export class RetriedTask {
 
   /** Schedules the next run. Call this whenever `dueAt` may have changed. */
   update(): void {
-    const state = this.#state;
-    if (state.kind === "running") return;
+    if (this.#isRunning) return;
     const { clock, dueAt } = this.#options;
     const at = Math.max(dueAt(), this.#retryAt);
-    if (state.kind === "waiting" && state.at === at) return;
-    if (state.kind === "waiting") state.timer.cancel();
-    if (at === Infinity) {
-      this.failures = 0;
-      if (state.kind === "waiting") this.#state = { kind: "idle" };
-      return;
-    }
-    this.#state = {
-      kind: "waiting",
-      at,
-      timer: clock.after(Math.max(0, at - clock.now()), () => detach(clock, this.#run())),
-    };
+    if (this.#next?.at === at) return;
+    this.#next?.timer.cancel();
+    this.#next = undefined;
+    if (at === Infinity) this.failures = 0;
+    else this.#next = { at, timer: clock.after(Math.max(0, at - clock.now()), () => detach(clock, this.#run())) };
   }
 
   /** Cancels the backoff after a failure. This takes effect at the next `update`. */
@@ -52,14 +43,14 @@ export class RetriedTask {
 
   async #run(): Promise<void> {
     const { clock, dueAt, run, backoffMs, onEnd } = this.#options;
-    this.#state = { kind: "idle" };
+    this.#next = undefined;
     if (dueAt() === Infinity) return;
-    this.#state = { kind: "running" };
+    this.#isRunning = true;
     const failure = await run().then(
       () => undefined,
       (error: unknown) => ({ error }),
     );
-    this.#state = { kind: "idle" };
+    this.#isRunning = false;
     this.failures = failure === undefined ? 0 : this.failures + 1;
     this.#retryAt = failure === undefined ? 0 : clock.now() + backoffMs(this.failures);
     onEnd(failure);

@@ -19,9 +19,17 @@ const SCRUB_BYTES = 1 << 20;
 const SCRUB_OBJECTS = 32;
 
 export class Verification {
+  /**
+   * The objects that this leader or an earlier one has read back. A log object may be listed before the snapshot that
+   * it needs is verified.
+   */
+  objects: readonly Backup[] = [];
+  /**
+   * The newest chain of verified backups, oldest first: one snapshot, and the log objects after it. Empty if there is
+   * none.
+   */
+  chain: readonly Backup[] = [];
   readonly #context: BackupContext;
-  #objects: readonly Backup[] = [];
-  #chain: readonly Backup[] = [];
   /**
    * Decides when the next scrub is due. `changedAt` is the index of the last write at the last check, and `checks`
    * counts the checks that have found new writes since the last scrub.
@@ -34,26 +42,10 @@ export class Verification {
     this.#context = context;
   }
 
-  /**
-   * The objects that this leader or an earlier one has read back. A log object may be listed before the snapshot that
-   * it needs is verified.
-   */
-  get objects(): readonly Backup[] {
-    return this.#objects;
-  }
-
-  /**
-   * The newest chain of verified backups, oldest first: one snapshot, and the log objects after it. Empty if there is
-   * none.
-   */
-  get chain(): readonly Backup[] {
-    return this.#chain;
-  }
-
   /** Whether the verified chain has all writes up to the log index `changedAt` of the member's generation. */
   hasWritesUpTo(changedAt: number): boolean {
     const { generation } = this.#context.raftHost.machine;
-    const last = this.#chain.at(-1);
+    const last = this.chain.at(-1);
     if (last?.generation === generation.number) return last.index >= changedAt;
     return last?.generation === generation.number - 1 && last.isSealed && changedAt === 0;
   }
@@ -64,7 +56,7 @@ export class Verification {
       const isCovered = generation === object.generation && index <= object.index && log!.after >= object.log!.after;
       if (!isCovered) fail("backup", `${nameOf(object)} lacks entries of an object that it replaces`);
     }
-    this.#set([...without(this.#objects, merged), object]);
+    this.#set([...without(this.objects, merged), object]);
   }
 
   /**
@@ -73,7 +65,7 @@ export class Verification {
    */
   addSnapshot(snapshot: Backup, version?: string): void {
     if (version !== undefined) this.#writer = { name: nameOf(snapshot), version };
-    this.#set([snapshot, ...this.#objects.filter((each) => isOlder(snapshot, each))]);
+    this.#set([snapshot, ...this.objects.filter((each) => isOlder(snapshot, each))]);
     this.#scrub = { changedAt: this.#context.raftHost.machine.changedAt, checks: 0 };
   }
 
@@ -82,7 +74,7 @@ export class Verification {
    * quorate has written it.
    */
   get attestation(): Pick<LogObject, "verifiedFrom" | "snapshotVersion"> {
-    const verifiedFrom = nameOf(this.#chain[0]!);
+    const verifiedFrom = nameOf(this.chain[0]!);
     const version = this.#writer?.name === verifiedFrom ? this.#writer.version : undefined;
     return { verifiedFrom, snapshotVersion: version ?? "" };
   }
@@ -100,7 +92,7 @@ export class Verification {
   }
 
   forget(missing: readonly Backup[]): void {
-    this.#set(without(this.#objects, missing));
+    this.#set(without(this.objects, missing));
   }
 
   /**
@@ -132,7 +124,7 @@ export class Verification {
   /** Makes a result of `inheritedChain` the verified chain, and forgets all other objects. */
   adopt(chain: readonly Backup[]): void {
     this.#set(chain);
-    if (this.#chain.length !== chain.length) fail("backup", `the chain to ${nameOf(chain.at(-1)!)} has a gap`);
+    if (this.chain.length !== chain.length) fail("backup", `the chain to ${nameOf(chain.at(-1)!)} has a gap`);
   }
 
   /**
@@ -142,7 +134,7 @@ export class Verification {
   async scrubIfDue(isAfterSeal: boolean): Promise<void> {
     const { raftHost, ownsSeal } = this.#context;
     const { changedAt } = raftHost.machine;
-    const chain = this.#chain;
+    const chain = this.chain;
     const hasChanged = this.#scrub !== undefined && this.#scrub.changedAt !== changedAt;
     const checks = (this.#scrub?.checks ?? 0) + Number(hasChanged);
     this.#scrub = { changedAt, checks };
@@ -152,9 +144,9 @@ export class Verification {
       if (await this.areIntact(chain)) this.#scrub = { changedAt, checks: 0 };
     } catch (error) {
       // Ignore the error if an object has left the chain meanwhile: a merge may have deleted it during the read.
-      if (without(chain, this.#objects).length === 0) throw error;
+      if (without(chain, this.objects).length === 0) throw error;
     }
-    this.#set(this.withoutCorrupt(this.#objects));
+    this.#set(this.withoutCorrupt(this.objects));
   }
 
   /** Reads the objects, and returns whether none is corrupt. If this throws, they may still be intact. */
@@ -167,7 +159,7 @@ export class Verification {
   }
 
   #set(objects: readonly Backup[]): void {
-    this.#objects = objects;
-    this.#chain = chainAt(restorable(objects), 0);
+    this.objects = objects;
+    this.chain = chainAt(restorable(objects), 0);
   }
 }

@@ -71,7 +71,7 @@ export const REPLICA_RECOVERY_MUTANTS: readonly Mutant[] = [
   pilot(
     "own-alias-is-silent",
     "an alias of the replica's own address counts as silent",
-    { in: "Links.responding", find: "isSelf || link?.received", replace: "link?.received" },
+    { in: "Links.dials", find: "isSelf || link?.received", replace: "link?.received" },
     "own alias",
     "gone",
   ),

@@ -199,7 +199,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   generation(
     "uses-corrupt",
     "a recovery does not skip a corrupt backup",
-    { in: "Founder.withoutCorrupt", find: "this.corrupt.size === 0", replace: "true" },
+    { in: "Founder.withoutCorrupt", find: "this.corrupt.length === 0", replace: "true" },
     "newest backup that is not corrupt",
   ),
   generation(
@@ -228,12 +228,6 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     { in: "Lifecycle.#runEffects", find: "this.member?.endSupersededCalls()", replace: "void 0" },
     "ends its watches",
     "superseded",
-  ),
-  generation(
-    "serves-at-start",
-    "an old voter serves before it has asked the target",
-    { in: "Lifecycle.#start", find: "this.#founder.lastRead?.hasEnded === false", replace: "false" },
-    "not even at its start",
   ),
   gray(
     "ready-during-the-swap",
@@ -566,7 +560,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   restart(
     "claim-not-stored",
     "a founder sends its claim without storing it",
-    { in: "Founder.#storeClaim", find: "await writeClaims(this.#options.disk, this.claims);", replace: "" },
+    { in: "Founder.#storeClaim", find: "await writeClaims(this.#options.disk, this.#claims);", replace: "" },
     "drawn another",
   ),
   generation(

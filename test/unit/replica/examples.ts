@@ -46,7 +46,6 @@ export const CONFIG: Config = {
   advice: {
     bootstrap: "bootstrap it",
     recover: "recover it",
-    recoverHere: "recover it here",
     recoverWith: (words, isHere) => `recover it${isHere ? " here" : ""} with ${words.join(" ")}`,
     unseal: "unseal it",
     save: () => "save it",

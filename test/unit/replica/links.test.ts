@@ -24,10 +24,10 @@ test("a replica accepts 2,048 links, and rejects one more", async () => {
   const urls = new Set(Array.from({ length: 2_048 }, (_, i) => `ws://voter:1/${i}`));
   spare!.setTargets(urls);
   await world.runFor(50);
-  expect(spare!.problem).toBeUndefined();
+  expect(spare!.dials.problem).toBeUndefined();
   spare!.setTargets(urls.add("ws://voter:1"));
   await world.runFor(50);
-  expect(spare!.problem).toContain("too many replicas");
+  expect(spare!.dials.problem).toContain("too many replicas");
 });
 
 test("the handshake of the command gives the right to bootstrap, and that of a replica does not", async () => {

@@ -236,6 +236,6 @@ test("a second redirect is not followed", async () => {
   const spare = linksOf(world, "spare");
   spare.setTargets(new Set([REPLICA]));
   await world.runFor(500);
-  expect(spare.problem).toContain(`advertises ${REPLICA}`);
+  expect(spare.dials.problem).toContain(`advertises ${REPLICA}`);
   expect(onBootstrap).not.toHaveBeenCalled();
 });
