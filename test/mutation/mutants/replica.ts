@@ -172,7 +172,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "drops-log",
     "a recovery leaves out entries that are not known to be committed",
     {
-      in: "fromMember",
+      in: "Founder.#copy",
       find: "member.entriesAfter(state.index)",
       replace: "member.entriesAfter(state.index).filter(({ index }) => index <= member.status().commit)",
     },
