@@ -1,8 +1,8 @@
 /** The rows of the table of features: for each feature a small and a large input, as calls that each interface has. */
 import { setTimeout as delay } from "node:timers/promises";
 import { connect } from "../../../src/index.ts";
-import { type Call, LEASE_TTL, type Plan } from "../../load/calls/plan.ts";
 import type { Member } from "../cluster.ts";
+import { type Call, LEASE_TTL, type Plan } from "./calls/plan.ts";
 import { directoryOf, type Store, TXN_PUTS } from "./store.ts";
 
 export interface Work extends Plan {

@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
-import type { Target } from "../../load/calls/main.ts";
 import type { Scratch } from "../../support/scratch.ts";
 import { type Contender, cleanEnvironment, type Member } from "../cluster.ts";
+import type { Target } from "./calls/main.ts";
 import type { Store } from "./store.ts";
 
-const CLIENT = fileURLToPath(new URL("../../load/calls/main.ts", import.meta.url));
+const CLIENT = fileURLToPath(new URL("./calls/main.ts", import.meta.url));
 
 /** The columns, each with the side that it is compared with. */
 export const INTERFACES = {
@@ -44,7 +44,7 @@ export class Side {
     return this.name === "cli" || this.name === "etcdctl";
   }
 
-  /** See ../../load/calls/main.ts. */
+  /** See ./calls/main.ts. */
   async ask(line: string): Promise<number> {
     this.child.stdin!.write(`${line}\n`);
     const { done, value } = await this.#lines.next();

@@ -1,9 +1,9 @@
 /** The data of one cluster. The same seed gives each cluster the same keys and values. */
 import { createCipheriv, createHash } from "node:crypto";
 import { type Client, type LeaseId, op } from "../../../src/index.ts";
-import type { Put } from "../../load/calls/plan.ts";
 import { generator } from "../../support/keys.ts";
 import type { Cluster } from "../cluster.ts";
+import type { Put } from "./calls/plan.ts";
 
 /** etcd's default limit of operations in a transaction is 128. */
 export const TXN_PUTS = 100;

@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	// The same as in ../calls/gateway.ts.
+	// The same as in ../../compare/features/calls/gateway.ts.
 	pageKeys     = 4096
 	callLeaseTTL = 600
 )
 
-// See ../calls/plan.ts.
+// See ../../compare/features/calls/plan.ts.
 type call struct {
 	Op, Key, Value            string
 	Prefix, ByValue, KeysOnly bool
@@ -29,7 +29,7 @@ type call struct {
 	Lease                     int64 `json:",string"`
 }
 
-// The load "calls", which is the counterpart of ../calls/main.ts.
+// The load "calls", which is the counterpart of ../../compare/features/calls/main.ts.
 func serveCalls(client *clientv3.Client) {
 	var plan struct {
 		Calls   []call

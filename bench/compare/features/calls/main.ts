@@ -4,7 +4,7 @@
  * size of its results, or the text of an error.
  */
 import { createInterface } from "node:readline";
-import type * as Quorate from "../../../src/index.ts";
+import type * as Quorate from "../../../../src/index.ts";
 import { commandCaller } from "./command.ts";
 import { gatewayCaller } from "./gateway.ts";
 import { libraryCaller } from "./library.ts";

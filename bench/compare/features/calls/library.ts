@@ -1,5 +1,5 @@
 /** The calls through quorate's client. */
-import type * as Quorate from "../../../src/index.ts";
+import type * as Quorate from "../../../../src/index.ts";
 import { type Caller, LEASE_TTL, total } from "./plan.ts";
 
 const BY_VALUE = { by: "value" } as const;

@@ -1,4 +1,4 @@
-/** What the benchmark `features` asks of a client, in terms that each interface has. ../etcd/calls.go reads it too. */
+/** What the benchmark `features` asks of a client, in terms that each interface has. bench/load/etcd/calls.go reads it too. */
 
 export interface Put {
   readonly key: string;
