@@ -3,15 +3,17 @@ import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:http2";
 import { createServer as createTcpServer } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { deferred } from "../../../src/base/deferred.ts";
+import { type ClusterId, type MemberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import { mayReconnect } from "../../../src/client/endpoints.ts";
 import { openEtcdChannel } from "../../../src/client/etcd/channel.ts";
 import { EtcdWatch } from "../../../src/client/etcd/watch.ts";
+import { StoredKeyValue } from "../../../src/client/kv.ts";
 import { dialEtcd } from "../../../src/embed/connect-etcd.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
-import { FRAME_PREFIX_BYTES } from "../../../src/protocol/etcd/framing.ts";
-import { WATCH } from "../../../src/protocol/etcd/messages.ts";
+import { FRAME_PREFIX_BYTES, framed } from "../../../src/protocol/etcd/framing.ts";
+import { CALLS, WATCH } from "../../../src/protocol/etcd/messages.ts";
 import { ETCD_VERSION } from "../../../src/protocol/etcd/version.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
@@ -70,6 +72,38 @@ describe.each([
 
   test("fails authentication with a specific error", async () => {
     await expect(channelTo(answer, { name: "a", password: "b" })).rejects.toMatchObject(UNREADABLE);
+  });
+});
+
+describe("a long range", () => {
+  const at = revision(1);
+  const header = { clusterId: 1n as ClusterId, memberId: 1n as MemberId, revision: at, raftTerm: term(1) };
+  const kvs = Array.from({ length: 5_000 }, (_, i) => {
+    return { key: encodeUtf8(`k${i}`), createRevision: at, modRevision: at, version: i, value: key, lease: NO_LEASE };
+  });
+  const body = CALLS.range.response.encode({
+    header,
+    result: { kind: "range", revision: at, kvs, more: true, count: 9_999 },
+  });
+  const read = async (...parts: Uint8Array[]) => {
+    const channel = await channelTo(framed(concatBytes([new Uint8Array(FRAME_PREFIX_BYTES), ...parts])));
+    return channel.call({ kind: "range", key }, { timeoutMs: 20_000 });
+  };
+
+  test("is converted for the application while it is decoded", async () => {
+    const response = await read(body);
+    expect(response).toMatchObject({ header, result: { kind: "range", revision: at, more: true, count: 9_999 } });
+    const { kvs: found } = response.result;
+    expect(found.every((kv) => kv instanceof StoredKeyValue)).toBe(true);
+    expect(found.map(({ version }) => version)).toEqual(kvs.map(({ version }) => version));
+    expect({ ...found.at(-1) }).toEqual(kvs.at(-1));
+  });
+
+  test("fails with a specific error if its last key-value is torn", async () => {
+    await expect(read(body, Uint8Array.of(18, TORN.length, ...TORN))).rejects.toMatchObject({
+      ...UNREADABLE,
+      outcome: "rejected",
+    });
   });
 });
 
