@@ -1,13 +1,16 @@
 /**
  * A rolling upgrade from the last release, with real processes, under load. In its middle, the cluster of both releases
  * crashes, is recovered by each release, goes back, and stops. Its members must keep equal state hashes throughout.
+ * Further upgrades run under the faults of `npm run jepsen`, which checks their histories.
  *
  * @module-tag nightly
  */
-import { rmSync } from "node:fs";
-import { join } from "node:path";
+import { cpSync, rmSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { type Client, connect, listBackups, withLock } from "../../../src/index.ts";
+import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
+import { type Client, connect, listBackups, Node, restoreSnapshot, withLock } from "../../../src/index.ts";
+import type { RunSummary } from "../../robustness/framework/report.ts";
 import { MAIN, quorate, type Running, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { freeBlock } from "../../support/ports.ts";
@@ -107,11 +110,17 @@ class Cluster {
   async check(): Promise<void> {
     await this.whole();
     await using client = await this.client();
+    const current = await this.expectAllWrites(client);
+    const newest = async () => Math.max(...(await listBackups(this.target)).map(({ revision }) => revision));
+    await expect.poll(newest, POLL).toBeGreaterThanOrEqual(current);
+  }
+
+  /** Returns the revision of the store. */
+  async expectAllWrites(client: Client): Promise<number> {
     const { kvs, header } = await client.get("load/", { prefix: true, keysOnly: true });
     const found = new Set(kvs.map((kv) => kv.keyText()));
     expect(this.#acknowledged.filter((key) => !found.has(key))).toEqual([]);
-    const newest = async () => Math.max(...(await listBackups(this.target)).map(({ revision }) => revision));
-    await expect.poll(newest, POLL).toBeGreaterThanOrEqual(header.revision);
+    return header.revision;
   }
 
   async lead(name: string): Promise<void> {
@@ -150,9 +159,6 @@ test("a cluster of both releases survives crashes and recoveries, and then compl
   };
   for (const name of NAMES) cluster.start(name, old);
   await cluster.underLoad(takeLock);
-  const file = join(cluster.dir, "old.snap");
-  const saving = ["snapshot", "save", file, "--endpoints", cluster.clientUrl("a")];
-  expect(await quorate(saving, { program: [old] })).toMatchObject({ code: 0 });
 
   // Each release leads the other, and crashes as the leader.
   await restart("a", MAIN, "SIGTERM");
@@ -205,8 +211,58 @@ test("a cluster of both releases survives crashes and recoveries, and then compl
   await restart("b", MAIN, "SIGTERM");
   await takeLock();
   expect(tokens).toEqual([...new Set(tokens)].sort((a, b) => a - b));
-  for (const [i, source] of [file, cluster.target].entries()) {
-    const restored = await quorate(["snapshot", "restore", source, "--data-dir", join(cluster.dir, `restored-${i}`)]);
-    expect(restored).toMatchObject({ code: 0 });
-  }
+  const restoring = ["snapshot", "restore", cluster.target, "--data-dir", join(cluster.dir, "restored")];
+  expect(await quorate(restoring)).toMatchObject({ code: 0 });
+});
+
+test.each([
+  ["killed", "SIGKILL", true],
+  ["sealed", "SIGTERM", true],
+  ["sealed, and whose disks are lost", "SIGTERM", false],
+] as const)(
+  "this release opens the files of a cluster that the last one has left %s",
+  { timeout: 10 * MINUTES },
+  async (_, signal, keepsDisks) => {
+    const cluster = new Cluster(await freeBlock(6));
+    onTestFinished(({ task }) => void (task.result?.state === "fail" && console.error(cluster.logs)));
+    for (const name of NAMES) cluster.start(name, old);
+    await cluster.underLoad(() => cluster.whole());
+    await cluster.underLoad(() => cluster.lead("b"));
+    const [file, copy] = [join(cluster.dir, "old.snap"), join(cluster.dir, "copy")];
+    const saving = ["snapshot", "save", file, "--endpoints", cluster.clientUrl("a")];
+    expect(await quorate(saving, { program: [old] })).toMatchObject({ code: 0 });
+    await cluster.stop(NAMES, signal);
+
+    cpSync(join(cluster.dir, "target"), copy, { recursive: true });
+    for (const [i, source] of [file, `file:${copy}`].entries()) {
+      const dir = join(cluster.dir, `restored-${i}`);
+      await restoreSnapshot({ file: source, dir });
+      await using node = await Node.open({ dir });
+      await cluster.expectAllWrites(node.client());
+    }
+    for (const name of NAMES) {
+      if (!keepsDisks) rmSync(join(cluster.dir, name), { recursive: true });
+      cluster.start(name, MAIN);
+    }
+    await cluster.underLoad(() => cluster.whole());
+  },
+);
+
+const FAULTS = ["kill", "pause", "partition", "leader isolation", "leadership transfer", "broken connections"];
+
+test.each([
+  ["keys, transactions and watches", "linearizability", 3, ["--workload", "mix"], [...FAULTS, "snapshot catch-up"]],
+  ["leases", "hash agreement", 3, ["--workload", "leases"], FAULTS],
+  ["the autopilot", "linearizability", 4, ["--workload", "kv", "--autopilot"], FAULTS],
+])("a rolling upgrade under faults: %s", { timeout: 10 * MINUTES }, async (_, guarantee, nodes, flags, faults) => {
+  const own = ["--from", resolve(old, "../../.."), "--nodes", `${nodes}`, "--faults", faults.join(), ...flags];
+  const { code, stdout, stderr } = await quorate([...own, "--seconds", "60", "--out", temporaryDir(), "--json"], {
+    program: [...RUN_TS, "test/robustness/jepsen/main.ts"],
+  });
+  expect(code, stderr).toBe(0);
+  const [run] = (JSON.parse(stdout) as { runs: RunSummary[] }).runs;
+  expect(run!.verdicts).toHaveProperty([guarantee]);
+  expect(run!.rareEvents["status while the builds are mixed"]).toBeGreaterThan(10);
+  expect(Object.values(run!.faults)).not.toContain(0);
+  expect(run!.operations.ok).toBeGreaterThan(50);
 });

@@ -51,6 +51,7 @@ export interface JepsenOptions {
   readonly seed: number;
   readonly dir: string;
   readonly main: string;
+  /** The command of an older release. The members begin with it, and are upgraded one by one, evenly over the run. */
   readonly oldMain?: string;
   readonly replay: string;
   /** Called each second with a progress line. */
@@ -266,8 +267,12 @@ export async function jepsen(options: JepsenOptions): Promise<JepsenReport> {
     }
     if (kinds.length > 0) nemesis.start();
     await crash?.runRounds(options.onProgress);
+    let upgrades = 0;
     for (let second = 1; crash === undefined && second <= options.seconds; second++) {
       await sleep(time, 1_000);
+      // With three members, the builds are mixed in the second and the third quarter of the run.
+      for (; upgrades < Math.min(nodes, Math.floor((second * (nodes + 1)) / options.seconds)); upgrades++)
+        await cluster.upgrade();
       if (second % 10 === 0 || second === options.seconds)
         options.onProgress?.(progress(second, options, history, nemesis, cluster));
     }

@@ -14,7 +14,7 @@ const USAGE = `usage: npm run jepsen -- [--seconds 60] [--nodes 3] [--faults all
          [--seed N] [--out DIR] [--history FILE] [--json] [--from DIR] [--autopilot]
        npm run crash -- [--rounds 20] [--writers 50] [--all] [--nodes 3] [--out DIR] [--json]
   crash: the preset --crash. Kills the leader (--all: every member) in each round, while clients write
-  --from: a checkout of an older release with its build. Members run it until they are restarted
+  --from: a checkout of an older release with its build. Members begin with it, and are upgraded one by one
   --autopilot: with --nodes 4 or 5. Three members vote, and the others are standbys, which serve reads as learners
   faults: ${JEPSEN_FAULTS.join(", ")}
   workloads: ${MIXED_WORKLOADS.join(", ")}, which run together (mix);

@@ -40,7 +40,7 @@ export interface ProcessClusterOptions {
   readonly dir: string;
   /** The command line to start: `dist/cli/main.js`. */
   readonly main: string;
-  /** The command line of an older release: members run it until they are restarted. */
+  /** The command line of an older release: the founders run it until their `upgrade`. */
   readonly oldMain?: string;
   readonly clock: Clock;
   readonly random: RandomSource;
@@ -125,10 +125,13 @@ export class ProcessCluster implements FaultControls {
   /** By member id: the changes of its role that the polls have seen, with their wall clock times. */
   readonly #roleChanges = new Map<string, { readonly at: number; readonly role: Role | "learner" }[]>();
   readonly #applied = new Map<string, number>();
+  readonly #versions = new Map<string, string>();
   readonly #paused = new Set<string>();
   readonly #full = new Set<string>();
   readonly #everFull = new Set<string>();
   readonly #joins = new Set<string>();
+  /** The members that start with `oldMain`. */
+  readonly #old = new Set<string>();
   /** New members that may not vote yet. */
   readonly #learners = new Set<string>();
   readonly #dying = new Map<string, Promise<void>>();
@@ -183,6 +186,7 @@ export class ProcessCluster implements FaultControls {
     }
     for (const [i, name] of this.#founders.entries()) this.#slotOf.set(name, this.#slots[i]!);
     this.#names = this.#founders;
+    if (this.#options.oldMain !== undefined) for (const name of this.#founders) this.#old.add(name);
     for (const name of this.#names) this.start(name);
     const { name: username, password } = this.#options.user ?? {};
     this.#admin = await connect({ endpoints: this.directUrls(), timeoutMs: CALL_MS, username, password });
@@ -274,7 +278,7 @@ export class ProcessCluster implements FaultControls {
     const { main, oldMain = main, dir, flags = [], faketime, user } = this.#options;
     const home = join(dir, name);
     if (this.#options.smallDisks === true) this.#mount(home);
-    const program = this.#ids.has(name) ? main : oldMain;
+    const program = this.#old.has(name) ? oldMain : main;
     const args = [program, "server", "--name", name, "--dir", join(home, "data"), "--json", "--log-level", "info"];
     args.push("--listen-client-urls", this.#directUrl(name), "--listen-peer-urls", this.#peerUrl(name));
     const others = this.#slots.filter((slot) => slot !== this.#slotOf.get(name));
@@ -364,6 +368,16 @@ export class ProcessCluster implements FaultControls {
     running.child.kill("SIGTERM");
     await ended;
     clearTimeout(late);
+  }
+
+  /** Restarts one more member with `main`. */
+  async upgrade(): Promise<void> {
+    const [name] = this.#old;
+    if (name === undefined) return;
+    this.#old.delete(name);
+    this.#options.note("upgrade", name, "");
+    await this.stop(name);
+    this.start(name);
   }
 
   partition(from: string, to: string): void {
@@ -691,6 +705,8 @@ export class ProcessCluster implements FaultControls {
       this.#statusOf.set(name, { role, term: raftTerm });
       this.#recordRole(formatId(header.memberId), status.isLearner ? "learner" : role);
       this.#applied.set(name, raftAppliedIndex);
+      this.#versions.set(name, status.version);
+      if (new Set(this.#versions.values()).size > 1) this.counters.count("status while the builds are mixed");
       this.#options.onRole(name, role, raftTerm);
       this.hashes.add({ member: name, time: this.#options.clock.now(), applied: raftAppliedIndex, stateHash });
     } catch {
