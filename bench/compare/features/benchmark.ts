@@ -16,11 +16,12 @@ import { Store } from "./store.ts";
 const NAME = "features";
 /** Each call of the command line starts a process, so it makes only the first calls of a row. */
 const COMMANDS = 2;
-/** The intervals in which the members write their databases. */
-const FLUSH_MS = { quorate: 1_000, etcd: 100 };
+/** The interval of quorate's flushes. etcd's is shorter, but both must wait equally long, because their heartbeats count. */
+const FLUSH_MS = 1_000;
 /** Processes are idle if they take less than this share of one CPU, for `IDLE_MS`. */
 const IDLE_SHARE = 0.25;
 const IDLE_MS = 20;
+const IDLE_WAIT_MS = 5_000;
 const WORST_CELLS = 10;
 /** Only for the estimate of the duration. */
 const CELL_SECONDS = 0.5;
@@ -91,11 +92,11 @@ async function runRow(comparison: Comparison, row: Row, all: readonly Side[]): P
     if (row.flushes) {
       // The flush of what the preparations write must not count.
       for (const { store } of sides) prepared.push(await row.prepare(store));
-      await delay(FLUSH_MS.quorate);
+      await delay(FLUSH_MS);
     }
     for (const [i, side] of sides.entries()) {
       const work = prepared[i] ?? (await row.prepare(side.store));
-      const metrics = await measure(side, work, all, row.flushes ? FLUSH_MS[side.store.protocol] : 0);
+      const metrics = await measure(side, work, all, row.flushes ? FLUSH_MS : 0);
       comparison.add(NAME, nameOf(row), side.name, metrics);
     }
   }
@@ -140,10 +141,11 @@ function cpuMs(pids: Iterable<number>): number {
 
 /** Followers and garbage collectors still work after the last response. */
 async function cpuMsWhenIdle(pids: ReadonlySet<number>): Promise<number> {
+  const limit = performance.now() + IDLE_WAIT_MS;
   for (let before = cpuMs(pids); ; ) {
     await delay(IDLE_MS);
     const now = cpuMs(pids);
-    if (now - before < IDLE_SHARE * IDLE_MS) return now;
+    if (now - before < IDLE_SHARE * IDLE_MS || performance.now() > limit) return now;
     before = now;
   }
 }
