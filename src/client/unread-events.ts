@@ -1,7 +1,8 @@
 /**
  * The memory budget for the unread events of all watches of a process (docs/internals/design/memory.md#watch-events).
  * The member's history has the same events. So a watch can drop them, close its stream, and resume at its first unread
- * revision. Browsers have no budget.
+ * revision. Browsers have no budget. Dividing the budget into a window for each watch would not do: a window admits a
+ * whole batch, and thousands of batches do not fit.
  */
 import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";

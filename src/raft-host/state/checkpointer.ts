@@ -44,7 +44,7 @@ const SCRUB_SLICE_BYTES = 32 << 10;
 const RETRY_MS = 60_000;
 /**
  * An index checkpoint takes at most this fraction of the disk's free space. If it filled the disk, the member would
- * stop.
+ * stop. The old file stays until the new one is complete, and a follower's snapshot grows by the size of one.
  */
 const FREE_SPACE_FRACTION = 1 / 2;
 
@@ -117,6 +117,7 @@ export class Checkpointer {
 
   /**
    * For a clean stop, after the last flush and after `stop`: writes an index checkpoint if one is due, without pauses.
+   * That delays the stop by about a second for each million keys.
    */
   writeLast(): Promise<void> {
     this.#writing = this.#isStale ? this.remove().then(() => this.#write(false)) : this.#write(false);
