@@ -32,7 +32,7 @@ import { OK, type Verdict, violation } from "./verdict.ts";
  * @beta
  */
 export interface LinearizabilityOptions {
-  /** After this many states the search gives up and returns "unknown". Default 500,000. */
+  /** A search gives up after this many states. If two searches in opposite orders do, the verdict is "unknown". Default 500,000. */
   readonly maxStates?: number;
   /** Also checks serializable reads: each must show the state at its revision, however stale. */
   readonly withSerializable?: boolean;
@@ -73,6 +73,18 @@ const GAPS_MAX = 1_000_000;
  * @beta
  */
 export function checkLinearizability(operations: readonly Operation[], options: LinearizabilityOptions = {}): Verdict {
+  // A write without a response most likely took effect soon after its invocation, or never. So try the latest
+  // invocations first. But after a stall, the waiting writes take effect in the order of their invocations.
+  const verdict = search(operations, options, (a, b) => b.invoked - a.invoked);
+  return verdict.verdict === "unknown" ? search(operations, options, (a, b) => a.invoked - b.invoked) : verdict;
+}
+
+/** `order` says which write with an unknown outcome is tried first in a gap. */
+function search(
+  operations: readonly Operation[],
+  options: LinearizabilityOptions,
+  order: (a: Operation, b: Operation) => number,
+): Verdict {
   const maxStates = options.maxStates ?? 500_000;
   const writes = new Map<number, Known>();
   const reads = new Map<number, Known[]>();
@@ -192,9 +204,7 @@ export function checkLinearizability(operations: readonly Operation[], options: 
       if ((kind.operations[kind.used]?.invoked ?? Infinity) > latest) exhausted.add(kind);
       else kinds.push(kind);
     }
-    // A write without a response most likely took effect soon after its invocation, or never. So try the latest
-    // invocations first.
-    kinds.sort((a, b) => b.operations[b.used]!.invoked - a.operations[a.used]!.invoked);
+    kinds.sort((a, b) => order(a.operations[a.used]!, b.operations[b.used]!));
     choices.push({ gap: next, state, cacheKey, kinds, tried: 0, picked: undefined, gaps: new Set(), exhausted });
     return undefined;
   };

@@ -131,6 +131,15 @@ test.each([
   },
 );
 
+test("decides a stall, after which all waiting writes take effect in their order", () => {
+  const stalled = generateHistory(prng(1), { operations: 60, keys: 5, unknown: 1, applied: 1, width: 0 });
+  const request = { kind: "get", key: "k", end: "l" } as const;
+  const state = stalled.reduce((before, each) => step(before, each.request).state, INITIAL);
+  const result = { member: "1", revision: state.revision, ...step(state, request).result };
+  const read = { op: 60, process: 60, request, invoked: 1_000, returned: 1_001, error: undefined, result };
+  expect(checkLinearizability([...stalled, { ...read, outcome: "ok" }], { maxStates: 1_000 }).verdict).toBe("ok");
+});
+
 test(`the memory of a long search is bounded (seed ${seed})`, { tags: ["nightly"] }, () => {
   const operations = generateHistory(prng(seed), { operations: 1_500, keys: 6, unknown: 0.85, applied: 0.5, width: 6 });
   // A heap limit counts only live objects. `heapUsed` would also count whatever garbage is not collected yet.
