@@ -81,18 +81,20 @@ export interface SnapshotSummary extends SnapshotHead {
 /** The source of a member's state: `StateBackend.snapshot()`. */
 export type SnapshotSource = Pick<StateSnapshot, "stream">;
 
-/** The bytes of the file without the padding and the digest, in pieces of about 256 KiB. */
+/**
+ * The bytes of the file without the padding and the digest, in pieces of about 256 KiB. A piece is valid only until the caller
+ * takes the next one.
+ */
 export async function* snapshotPieces(
   head: SnapshotHead,
   source: SnapshotSource,
 ): AsyncGenerator<Uint8Array, void, undefined> {
-  let piece = new Uint8Array(PIECE_BYTES);
+  const piece = new Uint8Array(PIECE_BYTES);
   piece.set(MAGIC);
   let length = writeFrame(piece, MAGIC.length, encodeHead(head));
   for await (const chunk of source.stream(SESSION, false, true)) {
     if (length + 4 + chunk.length > PIECE_BYTES) {
       yield piece.subarray(0, length);
-      piece = new Uint8Array(PIECE_BYTES);
       length = 0;
     }
     length = writeFrame(piece, length, chunk);
@@ -108,7 +110,7 @@ export async function* snapshotFile(
   const digest = createSha256();
   for await (const piece of snapshotPieces(head, source)) {
     digest.update(piece);
-    yield piece;
+    yield piece.slice();
   }
   yield digest.digest();
 }

@@ -47,7 +47,7 @@ export async function snapshotFileFrom(state: StateBackend, machine: StateMachin
   const digest = sha256.create();
   const pieces: Uint8Array[] = [];
   for await (const piece of snapshotPieces(head, snapshot)) {
-    pieces.push(piece);
+    pieces.push(piece.slice());
     digest.update(piece);
   }
   await snapshot.close();

@@ -70,7 +70,7 @@ export class SnapshotSessions implements RaftHostObserver {
   }
 
   /**
-   * Returns the next part. If the signal aborts, the session is closed. Throws `TOO_MANY_REQUESTS` if four sessions are
+   * Returns the next part, which overwrites the bytes of the last one. If the signal aborts, the session is closed. Throws `TOO_MANY_REQUESTS` if four sessions are
    * open, `UNAVAILABLE` if readers pin too much space, and `INVALID_REQUEST` if the session is closed or the part is out
    * of order.
    */

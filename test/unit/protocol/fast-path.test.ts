@@ -50,6 +50,18 @@ const many = fc.constantFrom(15, 16, 17).map((count) => Array<KeyValue>(count).f
 const range: fc.Arbitrary<RangeResult> = fc
   .tuple(counter, fc.oneof({ weight: 5, arbitrary: few }, many), fc.boolean(), counter)
   .map(([at, kvs, more, count]) => ({ kind: "range", revision: revision(at), kvs, more, count }));
+const deleted: fc.Arbitrary<Result> = fc
+  .tuple(counter, fc.oneof(few, many), counter)
+  .map(([at, prevKvs, count]) => ({ kind: "deleteRange", revision: revision(at), deleted: count, prevKvs }));
+const snapshotPart: fc.Arbitrary<Result> = fc.record({
+  kind: fc.constant("snapshot" as const),
+  revision: counter.map(revision),
+  session: counter,
+  bytes,
+  isLast: fc.boolean(),
+  estimatedBytes: counter,
+  version: fc.constantFrom(0, 31, 32, 255, 256).map((size) => "1".repeat(size)),
+});
 const short: fc.Arbitrary<Result> = fc
   .tuple(fc.boolean(), counter.map(revision), fc.option(counter, { nil: undefined, freq: 2 }))
   .map(([isPut, at, n]) =>
@@ -76,7 +88,10 @@ function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, ta
 }
 
 test(`responses encode to the same bytes as with the tables (seed ${seed})`, () => {
-  const responses = fc.array(fc.tuple(counter, counter, fc.oneof(range, short)), { minLength: 1, maxLength: 10 });
+  const responses = fc.array(fc.tuple(counter, counter, fc.oneof(range, deleted, snapshotPart, short)), {
+    minLength: 1,
+    maxLength: 10,
+  });
   fc.assert(
     fc.property(responses, (given) => {
       for (const [at, raftTerm, result] of given) {
