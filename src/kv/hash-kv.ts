@@ -14,6 +14,8 @@ const RECORD_KEY_BYTES = 18;
 /** The most bytes that `writeKeyValue` adds to a key and a value: six tags, each with a varint. */
 const FIELDS_BYTES = 66;
 const BUFFER_BYTES = 16 << 10;
+/** The steps of a slice count the prefetched records, and a prefetch does not see how long the values in the value log are. */
+const SLICE_BYTES = 1 << 20;
 
 /** Throws `FUTURE_REVISION` or `COMPACTED`. */
 export function hashRevision(store: Store, requested: number): number {
@@ -65,10 +67,12 @@ export function* hashKv(
   const hash = new RecordHash();
   let done = 0;
   const hashSlice = (): void => {
-    for (; done < order.length && budget.left > 0; done++) {
+    for (let bytes = 0; done < order.length && budget.left > 0 && bytes < SLICE_BYTES; done++) {
       const at = order[done]!;
       if (isSpare[at] && keepsAny) continue;
-      hash.add(mains[at]!, subs[at]!, store.records.read(mains[at]!, subs[at]!, false));
+      const kv = store.records.read(mains[at]!, subs[at]!, false);
+      hash.add(mains[at]!, subs[at]!, kv);
+      bytes += kv.value.length;
       budget.left -= 1;
     }
   };

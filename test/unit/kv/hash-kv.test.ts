@@ -152,6 +152,16 @@ describe("hashKv", () => {
     }
   });
 
+  test("a slice hashes about a megabyte at most, however many steps it has", () => {
+    const member = new Member();
+    for (let i = 0; i < 16; i++) member.ask({ kind: "put", key: bytes(`k${i}`), value: new Uint8Array(512 << 10) });
+    const read = member.machine.startHashKv(0);
+    let [slices, result] = [1, read.step(1_000)];
+    for (; result === undefined; slices++) result = read.step(1_000);
+    expect(slices).toBeGreaterThanOrEqual(8);
+    expect(result.hash).toBe(hashAt(member));
+  });
+
   test("a hash in progress is unaffected by writes and compactions", () => {
     const member = program();
     const expected = hashAt(member);
