@@ -493,14 +493,23 @@ describe(`large values (seed ${seed})`, () => {
       do await flush();
       while (state.wantsFlush);
     };
+    const database: Database = await opening.mock.results[0]!.value;
     if (when === "during") {
-      const database: Database = await opening.mock.results[0]!.value;
       const iterator = database.iterate({});
       const close = (): Promise<void> => iterator.close().then(moveValues);
       vi.spyOn(database, "iterate").mockReturnValueOnce({ next: (count) => iterator.next(count), close });
+      expect(await state.readAhead(1, 0)).toBe(10);
+    } else {
+      // Each flush has read its blocks by then, and has not written them yet.
+      const newWriter = database.writer.bind(database);
+      vi.spyOn(database, "writer").mockImplementation(() => {
+        const writer = newWriter();
+        const write = writer.write.bind(writer);
+        writer.write = (options) => state.readAhead(1, 0).then(() => write(options));
+        return writer;
+      });
+      await moveValues();
     }
-    expect(await state.readAhead(1, 0)).toBe(when === "after" ? 100 : 10);
-    if (when === "after") await moveValues();
     for (const main of mains.filter((each) => each % 10 === 1)) {
       expect(payloadIn(state.readRevision(main, 0, false))).toEqual(payloadOf(main, LARGE_VALUE));
     }
