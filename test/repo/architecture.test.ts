@@ -361,9 +361,7 @@ describe("architecture", () => {
       const source = sources.find((each) => each.file === file);
       if (source !== undefined) for (const { target } of importsOf(source)) reached.add(target);
     }
-    // Nothing imports the declarations of a library.
-    const modules = sources.map(({ file }) => file).filter((file) => !file.endsWith(".d.ts"));
-    expect(modules.filter((file) => !reached.has(file))).toEqual([]);
+    expect(sources.map(({ file }) => file).filter((file) => !reached.has(file))).toEqual([]);
   });
 
   test("no export * but that of the entry point for browsers, and no folder index inside", () => {
