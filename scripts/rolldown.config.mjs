@@ -26,6 +26,8 @@ const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string
 /**
  * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. The
  * `devDependencies` are bundled: libraries that cannot be required, and msgpackr, whose extensions are global.
+ * Users get a fix of a bundled library only with our next release. So no such library may parse untrusted input:
+ * msgpackr only encodes, and @peculiar/x509 reads only the operator's own CA.
  */
 export const forNode = (commit) => ({
   input: ENTRIES,

@@ -266,7 +266,7 @@ export class Executor {
 
   /**
    * Copies from the leader's plan what this member needs if it becomes the next leader: the slow members, the last
-   * steps, and the backoff of swaps.
+   * steps, and the backoff of swaps. The backoff must outlive a leader, because a slow network also changes leaders.
    */
   follow({ status, backoff, suspects, stalled }: Plan): void {
     const { raftHost, clock } = this.#options;

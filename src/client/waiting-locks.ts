@@ -1,6 +1,7 @@
 /**
  * The memory budget for the lock calls of a process that wait (docs/internals/design/memory.md#waiting-locks). A call
  * beyond it is rejected, and not queued: it may come from a holder, for which the admitted calls wait.
+ * The budget does not measure the heap, because the heap also has the application's data, and garbage.
  */
 import { StoreError } from "../base/errors.ts";
 

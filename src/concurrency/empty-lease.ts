@@ -2,6 +2,7 @@
  * Revokes the lease of a lock whose keys `commitAndRelease` has deleted
  * (docs/internals/design/locks.md#commit-and-release). The lease blocks nobody. So its revoke waits for the client's
  * next write, and the members commit both together.
+ * Each `commitAndRelease` is a write itself, so no more leases wait than the client had concurrent calls.
  */
 import type { LeaseId } from "../base/ids.ts";
 import type { ClientView } from "../client/namespace.ts";

@@ -12,15 +12,22 @@ const TEXTS = listOf(text);
 
 export interface Registration {
   readonly shards: ReadonlySet<string>;
-  /** Empty until the replica settles. Then the result of `settlingWith`. */
+  /**
+   * Empty until the replica settles. Then the result of `settlingWith`. Readers do not measure the age of a registration
+   * instead, because they start at different times, and would disagree.
+   */
   readonly settled: readonly string[];
   /** True once the replica has run for one TTL. */
   readonly hasRunForTtl: boolean;
 }
 
 export interface RegisteredReplica extends Registration {
-  /** Random bytes in hex: the end of the registration's key, and the key of the hash. */
+  /**
+   * Random bytes in hex: the end of the registration's key, and the key of the hash. A stable name would give a restarted
+   * replica its old shards. But pods get new names, and two processes may get the same one.
+   */
   readonly id: string;
+  /** The store has this hash function already, and it runs in browsers. */
   readonly hash: HalfSipHash;
 }
 

@@ -1,6 +1,7 @@
 /**
  * Several processes with one data directory, as under pm2 or `node:cluster`. One runs the replica. Each of the others is
  * a spare that listens nowhere, and takes over when the directory is free (docs/internals/design/replicas.md#routing).
+ * Each process calls the voters itself. A proxy in the directory's holder would add a hop, and fail calls when it exits.
  */
 
 import { deferred } from "../base/deferred.ts";

@@ -44,6 +44,7 @@ export const DEDICATED_IDS: number = 2 ** 31;
  * The ids of a key's dedicated leases start with the key's checksum (32 bits), and end with 31 other bits. So the id
  * alone says whether a put with a `ttl` granted the lease for this key. One in four billion other leases matches by
  * chance. The state machine depends on this, so never change it.
+ * A flag in the lease's record would not do: a lease that a client grants in a separate request would lack the flag.
  */
 export function dedicatedPrefix(key: Uint8Array): bigint {
   return BigInt(crc32(key));

@@ -4,6 +4,7 @@ import type { KeyValue, ResponseHeader } from "./key-value.ts";
 /**
  * The id of a watcher on its stream: any int64. It is a bigint only if it is not a safe integer, so each id has one form
  * for `===` and for maps. Only etcd's API carries such ids: its C++ client takes the time in nanoseconds.
+ * A small alias for each large id would need tracking, because queued requests and responses may still use an alias.
  */
 export type WatchId = number | bigint;
 

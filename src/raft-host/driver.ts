@@ -21,6 +21,7 @@
  *
  * The driver sleeps until the core has something to do (docs/internals/design/replication.md#idle-members). It wakes
  * sooner to check the deadlines of callers, and at each tick while a leader waits for its disk.
+ * Longer ticks would save wake-ups too, but would make the timeouts coarse.
  */
 import { fail } from "../base/assert.ts";
 import { measure } from "../base/binary.ts";

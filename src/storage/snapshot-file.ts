@@ -83,7 +83,8 @@ export type SnapshotSource = Pick<StateSnapshot, "stream">;
 
 /**
  * The bytes of the file without the padding and the digest, in pieces of about 256 KiB. A piece is valid only until the caller
- * takes the next one.
+ * takes the next one. Smaller pieces would save a little memory. But an upload would take more iterations of a busy
+ * event loop, and a stop may have to wait for that upload.
  */
 export async function* snapshotPieces(
   head: SnapshotHead,

@@ -1,6 +1,6 @@
 /**
  * The parser for etcdctl's transaction syntax (etcd-semantics 14.4): compares, success operations, failure operations.
- * Each block ends with an empty line.
+ * We know of no library for this syntax. Each block ends with an empty line.
  *
  *    value("a") = "1"
  *

@@ -1,6 +1,7 @@
 /**
  * The output of `-w json`, as etcdctl prints it: Go's JSON encoding of etcd's structs (etcd-semantics 14.3). Field
  * names and order come from each message's field table. etcd's JSON gateway differs: it encodes numbers as strings.
+ * We know of no library for Go's encoding.
  */
 import { formatId } from "../../base/ids.ts";
 import { keyValue, RESPONSE_HEADER } from "../../protocol/common-messages.ts";

@@ -1,4 +1,4 @@
-/** Go's string quoting, which etcdctl uses. */
+/** Go's string quoting, which etcdctl uses. We know of no library for it. */
 import { isUtf8 } from "node:buffer";
 import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 

@@ -13,6 +13,8 @@
  *     less than twice the headroom    of several readers, the scrub or else the oldest client's snapshot ends
  *     less than the headroom          if several are left, and none of them can be ended, writes are rejected
  *     less than a quarter of it       all clients' snapshots and the scrub end, even a single one
+ *
+ * These tables do not count against the limit of dead bytes. Near the quota, one reader's tables alone would reach it.
  */
 import { messageOf, StoreError } from "../../base/errors.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";

@@ -223,7 +223,10 @@ export class QuotaEnforcer implements RaftHostObserver {
     }
   }
 
-  /** Otherwise this member may be replaying a time at which the store was full. */
+  /**
+   * Otherwise this member may be replaying a time at which the store was full. Ignoring the entries of its own WAL would
+   * not do, because the entries that it gets from the leader have such times too.
+   */
   get #isCurrent(): boolean {
     const { clock, raftHost } = this.#options;
     const { role, term } = raftHost.soft;

@@ -115,7 +115,10 @@ export class Sandbox {
     };
   }
 
-  /** Node.js also throws the errors of streams, and of the listeners of an `AbortSignal`, from a tick. */
+  /**
+   * Node.js also throws the errors of streams, and of the listeners of an `AbortSignal`, from a tick. A proxy for
+   * `process.nextTick` would not do, because Vitest replaces that function.
+   */
   adoptTick(tick: NodeTick): void {
     tick.callback = this.guard(tick.callback);
   }

@@ -326,7 +326,10 @@ export class Process implements SandboxHost {
     if (this.#cause !== undefined && this.tenures.includes(this.#cause)) this.#cause.callsOutside = true;
   }
 
-  /** Routes the client's requests, watches and locks through this process. `options` are those of `connect()`. */
+  /**
+   * Routes the client's requests, watches and locks through this process. `options` are those of `connect()`. This wraps
+   * the methods of one client, so that clients outside a simulation pay nothing.
+   */
   attach(client: Client, options?: ConnectionOptions): Client {
     const seams = client as Pick<Client, never> as ClientSeams;
     const [send, openWatch] = [seams.send.bind(client), seams.openWatch.bind(client)];

@@ -15,7 +15,10 @@ import { openNode } from "../../support/node.ts";
 import { binaryOf } from "../../support/registry.ts";
 
 const FILE = join(built(), "client.mjs");
-/** Catches a library or a part of the server that is imported by mistake. It leaves room for ordinary changes. */
+/**
+ * Catches a library or a part of the server that is imported by mistake. It leaves room for ordinary changes. Raise it
+ * rather than build smaller, slower code for browsers, because `quorate/client` runs the same code on Node.js.
+ */
 const GZIP_MAX = 80_000;
 
 test("the bundle is at most 80 kB gzipped", () => {

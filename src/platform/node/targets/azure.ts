@@ -1,6 +1,7 @@
 /**
  * A backup target in Azure Blob Storage. Its SDK is an optional peer dependency
  * (docs/internals/design/backups.md#object-stores).
+ * Without the SDK, we would have to sign requests and parse XML. Its `uploadStream` is not used, because it holds 48 MiB.
  */
 import { randomUUID } from "node:crypto";
 import type { Readable } from "node:stream";

@@ -50,6 +50,7 @@ export function googleClient(endpoint: string, httpsAgent: Agent | undefined): G
 
   const noCredentials = (error: unknown): never => {
     // The metadata server of a new pod may be late, and the library would remember that there is none.
+    // google-auth-library 9.0 lacks `gcpMetadata`, so the peer dependency needs a later version.
     gcpMetadata.resetIsAvailableCache();
     const message = messageOf(error)
       // The parser quotes the text around its error, which may be a key.
