@@ -6,6 +6,8 @@ import type { Result } from "../protocol/responses.ts";
 
 /** So many key-values take a few milliseconds. */
 export const CONVERTED_AT_ONCE_MAX = 1_024;
+/** A longer response may have too many key-values to decode them at once. */
+export const DECODED_AT_ONCE_BYTES: number = 64 << 10;
 /** How many key-values are converted between two looks at the clock. */
 const CONVERSIONS_PER_CHECK = 32;
 
