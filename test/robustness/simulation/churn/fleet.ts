@@ -243,8 +243,11 @@ export class Fleet implements FaultControls {
   }
 
   /** The operator's command, with the address of a pod, or else with the backup URL. */
-  recover(pod: Pod | undefined, request: RecoveryRequest = {}): Promise<unknown> {
+  recover(pod: Pod | undefined, options: RecoveryRequest = {}): Promise<unknown> {
     this.#hasCalledRecover = true;
+    // A listed replica may have moved to another address. The operator knows that nothing will run at the old one.
+    const listed = this.options.bootstrap === "list" ? this.founders.map(peerUrlOf) : [];
+    const request = { ...options, gone: listed.filter((url) => !this.kept.some((pod) => pod.url === url)) };
     if (pod !== undefined) return this.replicas.get(pod.host).autopilot.recover(request);
     const operator = this.world.host("operator");
     operator.kill("process");
