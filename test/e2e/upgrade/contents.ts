@@ -1,6 +1,7 @@
 /** The contents of an earlier release's store, which every later release must preserve. */
 import { join } from "node:path";
 import { toHex } from "../../../src/base/bytes.ts";
+import { StoredKeyValue } from "../../../src/client/kv.ts";
 import type { Client } from "../../../src/index.ts";
 import { PASSWORD } from "../../support/users.ts";
 
@@ -39,8 +40,10 @@ export async function contentsOf(client: Client, revisions: readonly number[]): 
     alarms: (await ask({ kind: "alarm", action: "get" })).result,
   };
   return JSON.parse(
-    JSON.stringify(answers, (name, value: unknown) => {
+    JSON.stringify(answers, function (name, value: unknown) {
       if (name === "header") return undefined;
+      // The key-values of a long response have a `toJSON`, which would turn their bytes into text.
+      if (this[name] instanceof StoredKeyValue) return { ...this[name] };
       if (typeof value === "bigint") return String(value);
       if (!(value instanceof Uint8Array)) return value;
       return value.length > 1_000 ? `${value.length} bytes` : toHex(value);
