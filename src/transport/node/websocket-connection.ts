@@ -1,6 +1,7 @@
 /** A WebSocket of the library `ws` as a `Connection`, whichever side has dialled. */
 import type { Socket } from "node:net";
 import { type RawData, WebSocket } from "ws";
+import { put32 } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { closeReason } from "../address.ts";
@@ -19,8 +20,12 @@ const PINGS_MAX = 16;
 const FRAGMENTS_MAX = 1_024;
 /** The memory overhead of a received chunk that is buffered in the library. */
 const CHUNK_OVERHEAD = 256;
-/** Frames up to this length may be a part of a much larger buffer, such as a slab. */
-const SHORT_FRAME_BYTES = 4_096;
+/**
+ * Frames up to this length bypass the library, which writes the head and the payload separately. That would slow a lone
+ * put by a tenth. The library writes its own frames immediately too, so the order is preserved. Bun replaces the library
+ * by one that does not use the socket.
+ */
+const SHORT_FRAME_BYTES = "bun" in process.versions ? -1 : 4_000;
 const NORMAL = 1_000;
 const UNSUPPORTED = 1_003;
 
@@ -189,15 +194,15 @@ export class WebSocketConnection implements Connection {
 
   send(frame: Uint8Array): void {
     if (this.#ended || this.#open?.socket.readyState !== WebSocket.OPEN) return;
-    const { socket } = this.#open;
+    const { socket, stream } = this.#open;
     const before = socket.bufferedAmount;
     if (before > this.#backlogBytes) {
       // Do not close with a close frame, which would have to wait behind these bytes.
       this.destroy(`more than ${this.#backlogBytes} bytes are queued for sending`);
       return;
     }
-    // While a view waits, it keeps its whole buffer in memory, which the budget does not count.
-    socket.send(frame.length > SHORT_FRAME_BYTES ? frame : Buffer.from(frame));
+    if (frame.length > SHORT_FRAME_BYTES) socket.send(frame);
+    else stream.write(withHead(frame, this.path === undefined));
     this.#unsent?.wrote(before, socket.bufferedAmount);
   }
 
@@ -238,4 +243,18 @@ export class WebSocketConnection implements Connection {
     if (reason.length > 0) return closeReason(reason.toString("utf8"));
     return CLOSE_TEXTS[code] ?? `closed with code ${code}`;
   }
+}
+
+/** A whole binary message of less than 64 KiB (RFC 6455, section 5.2). The side that has dialled must add a mask. */
+function withHead(frame: Uint8Array, hasMask: boolean): Buffer {
+  const { length } = frame;
+  const maskAt = length < 126 ? 2 : 4;
+  const frameAt = hasMask ? maskAt + 4 : maskAt;
+  const bytes = Buffer.allocUnsafe(frameAt + length);
+  bytes[0] = 0x82;
+  bytes[1] = Math.min(length, 126) | (hasMask ? 0x80 : 0);
+  if (maskAt === 4) bytes.writeUInt16BE(length, 2);
+  if (hasMask) put32(bytes, maskAt, 0);
+  bytes.set(frame, frameAt);
+  return bytes;
 }

@@ -30,10 +30,10 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     probe: KV_LOSSY,
   },
   {
-    id: "ws-keeps-slab",
-    what: "a short frame that waits keeps its whole slab in memory",
-    edits: [{ in: "WebSocketConnection.send", find: "Buffer.from(frame)", replace: "frame" }],
-    probe: { kind: "rule", file: "test/unit/server/client-memory.test.ts", name: "does not keep its slab" },
+    id: "ws-length",
+    what: "a frame of 126 bytes gets the short form of the length",
+    edits: [{ in: "withHead", find: "length < 126", replace: "length <= 126" }],
+    probe: { kind: "rule", file: "test/unit/transport/websocket.test.ts", name: "frames of every length" },
   },
   reads(
     "no-window",

@@ -1,7 +1,7 @@
 /** The memory budget for client connections, the share of unauthenticated callers, and the option `etcdApi`. */
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
-import { connect, type Socket } from "node:net";
+import { connect, Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -275,12 +275,13 @@ test("a pong does not keep the chunk in which its ping came", async () => {
   expect(pong.mock.calls[0]![0].buffer.byteLength).toBe(1);
 });
 
-test("a short frame does not keep its slab", async () => {
-  const send = vi.spyOn(WebSocket.prototype, "send");
-  onTestFinished(() => send.mockRestore());
+test("a short frame is one write, and does not keep its slab", async () => {
   const [connection] = await rawWebSocket(new MemoryBudget(1 << 30));
+  const write = vi.spyOn(Socket.prototype, "write");
+  onTestFinished(() => write.mockRestore());
   connection.send(new Uint8Array(1 << 20).subarray(0, 5));
-  expect((send.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(Buffer.poolSize);
+  expect(write).toHaveBeenCalledOnce();
+  expect((write.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(Buffer.poolSize);
 });
 
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {

@@ -374,7 +374,7 @@ test("frames of every length arrive whole and in order, in both directions", asy
   dialled.onClose = () => {
     isLost = true;
   };
-  // Short frames are copied, and long ones are not. So interleave them too.
+  // Short frames bypass the library, and long ones go through it. So interleave them too.
   const lengths = [...Array.from({ length: 4_100 }, (_, length) => length), 65_535, 1, 65_536, 126];
   const frames = lengths.map((length) => new Uint8Array(length).fill(length));
   for (const frame of frames) {
