@@ -156,6 +156,13 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "deploy-uploads",
   ),
   pilot(
+    "handover-before-upload",
+    "a member that leads right after its restart uploads a snapshot",
+    { in: "Backups.beforeLeadershipHandover", find: "this.#shipping.isWantedAtOnce", replace: "false" },
+    "waits for the upload",
+    "deploy-uploads",
+  ),
+  pilot(
     "snapshot-uploads-nothing",
     "a follower that has got a snapshot cannot extend the chain",
     { in: "Backups.onSendingSnapshot", find: '"atOnce"', replace: '"inTime"' },

@@ -138,6 +138,40 @@ test("a follower that has caught up by a snapshot extends the chain", async () =
   expect([replicas.leader, replicas.allSnapshotUploads]).toEqual([follower, 0]);
 });
 
+describe("a handover to a follower that has just restarted", () => {
+  /** Returns how long the handover took. */
+  async function handOver(rig: Rig, fault?: "down" | "hanging"): Promise<number> {
+    const { world, replicas } = rig;
+    const [follower] = followersOf(rig) as [string];
+    const { raftHost } = replicas.get(replicas.leader!).autopilot.member!;
+    const { id } = replicas.get(follower).autopilot.member!;
+    await commitWithoutWrite(rig);
+    await close(rig, [follower]);
+    await rig.until(() => raftHost.connectedSince(id) === undefined, LIMIT_MS);
+    await rig.start([follower]);
+    await rig.until(() => raftHost.connectedSince(id) !== undefined, LIMIT_MS);
+    world.backupTarget.fault = fault;
+    const startedAt = world.clock.now();
+    await world.settle(raftHost.handOver([id]));
+    expect(raftHost.soft.role).toBe("follower");
+    return world.clock.now() - startedAt;
+  }
+
+  test("waits for the upload that lets it extend the chain", async () => {
+    const rig = await quiet(5, THREE);
+    await handOver(rig);
+    await rig.world.runFor(2 * INTERVAL_MS);
+    expect(rig.replicas.allSnapshotUploads).toBe(0);
+  });
+
+  test.for([
+    { fault: "down", limitMs: 200 },
+    { fault: "hanging", limitMs: 2_200 },
+  ] as const)("takes under $limitMs ms if the target is $fault", async ({ fault, limitMs }) => {
+    expect(await handOver(await quiet(5, THREE), fault)).toBeLessThan(limitMs);
+  });
+});
+
 describe("a seal during a snapshot that the chain needs", () => {
   /** The snapshot has begun. */
   async function uploading(chunkMs: number): Promise<Rig> {
