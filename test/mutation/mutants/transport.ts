@@ -52,7 +52,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
   reads(
     "undecoded-responses-pile-up",
     "any number of responses wait to be decoded in slices",
-    { in: "SocketChannel.#onResponse", find: "!this.#isDecodingInSlices", replace: "true" },
+    { in: "SlicedDecoder.accepts", find: "!this.#isBusy", replace: "true" },
     "none piles up",
     "transport/long-results",
   ),
