@@ -41,12 +41,12 @@ export function readOne(store: Store, request: RangeRequest, context: ReadContex
   if (count > 0 && !request.countOnly && filterOf(request, keys)?.(key, record) !== false) {
     const main = keys.mainOf(key, record);
     const sub = keys.subOf(key, record);
-    if (!own && isPacked(request, resultLimit)) {
+    if (!own && resultLimit.isPacked && request.keysOnly !== true) {
       const one = records.pack(main, sub);
       return new PackedRange(current, resultLimit.take(one.length) ? [one] : [], false, 1);
     }
     let kv: KeyValue;
-    if (request.keysOnly) kv = store.keyInMemory(key, record) ?? records.readWithoutValue(main, sub);
+    if (request.keysOnly) kv = store.keyAt(key, record);
     else kv = own ? records.readOwn(main, sub, request.key) : records.read(main, sub);
     if (resultLimit.take(sizeOf(kv))) kvs.push(kv);
   }
@@ -62,10 +62,24 @@ export function* readRange(store: Store, request: RangeRequest, context: RangeCo
     budget.left -= 2;
     return readOne(store, request, context, false);
   }
-  if (isInKeyOrder(request) && isPacked(request, resultLimit)) return yield* readPacked(store, request, span, context);
+  if (isInKeyOrder(request)) {
+    if (request.keysOnly === true) return yield* readKeys(store, request, span, context);
+    if (resultLimit.isPacked) return yield* readPacked(store, request, span, context);
+  }
   const sorted = new SortedRecords(store, request, budget, resultLimit);
   const { count, more } = yield* scan(store, request, span, context, (key, record) => sorted.add(key, record));
   return { kind: "range", revision: current, kvs: yield* sorted.read(), more, count };
+}
+
+function* readKeys(store: Store, request: RangeRequest, span: Span, context: RangeContext): Slices<RangeResult> {
+  const kvs: KeyValue[] = [];
+  const { count, more } = yield* scan(store, request, span, context, (key, record) => {
+    const kv = store.keyAt(key, record);
+    if (!context.resultLimit.take(sizeOf(kv))) return false;
+    kvs.push(kv);
+    return true;
+  });
+  return { kind: "range", revision: context.current, kvs, more, count };
 }
 
 function* readPacked(store: Store, request: RangeRequest, span: Span, context: RangeContext): Slices<RangeResult> {
@@ -138,11 +152,6 @@ function candidatesOf(request: RangeRequest, hasFilter: boolean): number {
 
 function isInKeyOrder({ sortTarget = "key", sortOrder }: RangeRequest): boolean {
   return sortTarget === "key" && sortOrder !== "descend";
-}
-
-/** Whether the response can copy the stored records as they are. That saves an object per record. */
-function isPacked({ keysOnly }: RangeRequest, resultLimit: ResultLimit): boolean {
-  return keysOnly !== true && resultLimit.isPacked;
 }
 
 /**

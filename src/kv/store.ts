@@ -222,7 +222,13 @@ export class Store {
     return lease ?? records.readWithoutValue(keys.mainOf(key, record), keys.subOf(key, record)).lease;
   }
 
-  /** The result of a keys-only read, from memory alone. `undefined` if the record must be read. */
+  /** The result of a keys-only read. */
+  keyAt(key: number, record: number): KeyValue {
+    const { keys, records } = this;
+    return this.keyInMemory(key, record) ?? records.readWithoutValue(keys.mainOf(key, record), keys.subOf(key, record));
+  }
+
+  /** Like `keyAt`, from memory alone. `undefined` if the record must be read. */
   keyInMemory(key: number, record: number): KeyValue | undefined {
     const { keys } = this;
     const lease = this.#leaseInMemory(key, record);

@@ -3,7 +3,7 @@
  * value of an unexpected type, including those that msgpackr would decode: maps, records and extensions.
  */
 import { Packr } from "msgpackr/pack";
-import { copyBytes, decodeUtf8, get32 } from "../base/bytes.ts";
+import { copyBytes, decodeUtf8, EMPTY, get32 } from "../base/bytes.ts";
 
 /**
  * The maximum nesting depth of transactions. Deeper ones are rejected, because neither the protocol nor the log can
@@ -153,6 +153,7 @@ export class MsgpackReader {
     if (token < TOKEN.bytes || token > TOKEN.bytes + 2) throw new RangeError("bytes expected");
     const length = this.#size(token - TOKEN.bytes);
     const start = this.#take(length);
+    if (length === 0 && viewMax > 0) return EMPTY;
     const isView = this.#views === "all" || (length > 0 && length <= viewMax);
     if (!isView) return copyBytes(this.#source, start, this.#at);
     // `subarray` of a Buffer would return a Buffer.
