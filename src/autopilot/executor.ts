@@ -54,6 +54,8 @@ const SEAL_FOLLOWERS_MS = 2_000;
  * new probe.
  */
 const WRITE_PROBE_VALID_MS = 1_000;
+/** A closing leader delays its transfer by at most this share of `drainMs`, for an upload that its successor needs. */
+const UPLOAD_WAIT_SHARE = 0.1;
 /** How often the leader decides again while a replica waits for it, or a learner gets its copy. */
 const POLL_MS = 10;
 /**
@@ -217,16 +219,23 @@ export class Executor {
       case "seal":
         return this.#seal(reports, term, action.isOutOfTime);
       case "transfer":
-        return this.#transfer(action.successors);
+        return this.#transfer(action.successors, observation);
       case "decide":
         return this.#changeMembership(policy, observation, term);
     }
   }
 
-  #transfer(successors: readonly ObservedMember[]): Decision {
-    const { raftHost, drainMs } = this.#options;
-    this.#leading!.hasTransferred = true;
+  #transfer(successors: readonly ObservedMember[], { members }: Observation): Decision {
+    const { raftHost, backups, drainMs } = this.#options;
     const wait = { kind: "wait", reason: "the leader is shutting down" } as const;
+    // A successor that has just restarted would need a snapshot without this upload. No action is in flight during the
+    // wait, so it delays no seal.
+    const isEarly = members.some(({ isLeader, shutdownMs }) => isLeader && shutdownMs < UPLOAD_WAIT_SHARE * drainMs);
+    if (isEarly && backups?.isUploadingForPeer === true) {
+      this.#wakeSoon();
+      return wait;
+    }
+    this.#leading!.hasTransferred = true;
     const ids = successors.map(({ id }) => id);
     this.#track(wait, raftHost.handOver(ids, drainMs));
     return wait;

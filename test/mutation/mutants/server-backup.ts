@@ -158,8 +158,15 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
   pilot(
     "handover-before-upload",
     "a member that leads right after its restart uploads a snapshot",
-    { in: "Backups.beforeLeadershipHandover", find: "this.#shipping.isWantedAtOnce", replace: "false" },
-    "waits for the upload",
+    { in: "Backups.isUploadingForPeer", find: "this.#shipping.isWantedAtOnce", replace: "false" },
+    "first uploads the log",
+    "deploy-uploads",
+  ),
+  pilot(
+    "handover-waits-for-hung-upload",
+    "a hanging upload keeps a closing leader from its transfer",
+    { in: "Executor.#transfer", find: "isEarly && ", replace: "" },
+    "hands over within a second",
     "deploy-uploads",
   ),
   pilot(

@@ -138,37 +138,47 @@ test("a follower that has caught up by a snapshot extends the chain", async () =
   expect([replicas.leader, replicas.allSnapshotUploads]).toEqual([follower, 0]);
 });
 
-describe("a handover to a follower that has just restarted", () => {
-  /** Returns how long the handover took. */
-  async function handOver(rig: Rig, fault?: "down" | "hanging"): Promise<number> {
+describe("a leader that closes right after the restart of a follower", () => {
+  /** The upload for that follower is in flight. */
+  async function restarted(place: number, hangs = false) {
+    const rig = await quiet(5, THREE);
     const { world, replicas } = rig;
-    const [follower] = followersOf(rig) as [string];
-    const { raftHost } = replicas.get(replicas.leader!).autopilot.member!;
+    const [leader, follower] = [replicas.leader!, followersOf(rig)[place]!];
+    const { raftHost } = replicas.get(leader).autopilot.member!;
     const { id } = replicas.get(follower).autopilot.member!;
     await commitWithoutWrite(rig);
     await close(rig, [follower]);
     await rig.until(() => raftHost.connectedSince(id) === undefined, LIMIT_MS);
+    world.backupTarget.latencyMs = 40;
+    replicas.hangsNextLogUpload = hangs;
     await rig.start([follower]);
-    await rig.until(() => raftHost.connectedSince(id) !== undefined, LIMIT_MS);
-    world.backupTarget.fault = fault;
-    const startedAt = world.clock.now();
-    await world.settle(raftHost.handOver([id]));
-    expect(raftHost.soft.role).toBe("follower");
-    return world.clock.now() - startedAt;
+    await rig.until(() => replicas.get(follower).autopilot.member?.raftHost.soft.leader !== undefined, LIMIT_MS);
+    await world.runFor(50);
+    return { rig, leader, raftHost, startedAt: world.clock.now() };
   }
 
-  test("waits for the upload that lets it extend the chain", async () => {
-    const rig = await quiet(5, THREE);
-    await handOver(rig);
+  test.for([0, 1])("first uploads the log that its successor lacks (follower %i)", async (place) => {
+    const { rig, leader } = await restarted(place);
+    await close(rig, [leader]);
     await rig.world.runFor(2 * INTERVAL_MS);
     expect(rig.replicas.allSnapshotUploads).toBe(0);
   });
 
-  test.for([
-    { fault: "down", limitMs: 200 },
-    { fault: "hanging", limitMs: 2_200 },
-  ] as const)("takes under $limitMs ms if the target is $fault", async ({ fault, limitMs }) => {
-    expect(await handOver(await quiet(5, THREE), fault)).toBeLessThan(limitMs);
+  test("hands over within a second if that upload hangs", async () => {
+    const { rig, leader, raftHost, startedAt } = await restarted(0, true);
+    const closed = rig.replicas.close(leader);
+    await rig.until(() => raftHost.soft.role !== "leader", LIMIT_MS);
+    expect(rig.world.clock.now() - startedAt).toBeLessThan(1_000);
+    await rig.world.settle(closed, LIMIT_MS);
+  });
+
+  test("seals without that upload if the others close too", async () => {
+    const { rig, raftHost, startedAt } = await restarted(0, true);
+    rig.world.backupTarget.latencyMs = 5;
+    const closed = Promise.all(hostsOf(rig).map((host) => rig.replicas.close(host)));
+    await rig.until(() => raftHost.machine.generation.isSealed, LIMIT_MS);
+    expect(rig.world.clock.now() - startedAt).toBeLessThan(400);
+    await rig.world.settle(closed, LIMIT_MS);
   });
 });
 
