@@ -1,4 +1,5 @@
 /** Key-values, members, and the response header. */
+import { copyBytes } from "../base/bytes.ts";
 import type { ClusterId, LeaseId, MemberId, Revision, Term } from "../base/ids.ts";
 import { Printable } from "../base/printable.ts";
 
@@ -14,6 +15,11 @@ export interface KeyValue {
   readonly value: Uint8Array;
   /** The lease that the key is attached to, or 0n for none. */
   readonly lease: LeaseId;
+}
+
+export function copyKeyValue(kv: KeyValue): KeyValue {
+  const { key, createRevision, modRevision, version, value, lease } = kv;
+  return { key: copyBytes(key), createRevision, modRevision, version, value: copyBytes(value), lease };
 }
 
 /** Identifies the member that responded, and its revision and term at that time. */

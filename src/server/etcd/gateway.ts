@@ -15,7 +15,6 @@ import { admitResponse, grpcErrorForCaller } from "./errors.ts";
 import type { GrpcOptions } from "./grpc-server.ts";
 import {
   type Caller,
-  type ChunkedResponse,
   type GrpcHandler,
   isStreaming,
   type ServerStream,
@@ -107,18 +106,21 @@ export class Gateway {
         const own = handler.nativeRequest?.(request);
         const cost = callCost(exchange, own, bytes.length);
         exchange.account.hold(cost);
-        try {
-          const response = await handler.handle(request, caller, cancellation?.signal);
-          if (isAborted) return;
+        // A function of its own, so that no variable holds the response while a slow client reads.
+        const send = (response: unknown): Promise<void> | undefined => {
+          if (isAborted) return undefined;
           const parts = handler.inChunks?.(response);
           if (parts !== undefined) {
             admitResponse(exchange, own, parts.cost);
-            await this.#sendInChunks(exchange, parts, () => isAborted);
-            return;
+            return this.#sendInChunks(exchange, parts.json(), parts.cost, () => isAborted);
           }
           const json = encodeUtf8(JSON.stringify(handler.method.response.toJson(response)));
           admitResponse(exchange, own, json.length);
           respond(exchange, 200, json);
+          return undefined;
+        };
+        try {
+          await handler.handle(request, caller, cancellation?.signal).then(send);
         } catch (error) {
           fail(error, own);
         } finally {
@@ -139,20 +141,25 @@ export class Gateway {
    * Sends one chunk per event loop iteration, so that other calls are served meanwhile. Waits for slow clients
    * (backpressure).
    */
-  async #sendInChunks(exchange: HttpExchange, parts: ChunkedResponse, isAborted: () => boolean): Promise<void> {
+  async #sendInChunks(
+    exchange: HttpExchange,
+    parts: Iterable<string>,
+    cost: number,
+    isAborted: () => boolean,
+  ): Promise<void> {
     const nextIteration = () => new Promise<void>((resolve) => this.#options.service.clock.defer(resolve));
-    exchange.account.hold(parts.cost);
+    exchange.account.hold(cost);
     try {
       // Without a length, the body has several HTTP chunks, and Perl's Net::Etcd parses only one. The chunks are encoded
       // twice, so that the whole body is never in memory. They are ASCII, because keys and values are in base64.
       let length = 0;
-      for (const part of parts.json()) {
+      for (const part of parts) {
         length += part.length;
         await nextIteration();
         if (isAborted()) return;
       }
       exchange.respond(200, { ...headersFor(exchange), "content-length": String(length) });
-      for (const part of parts.json()) {
+      for (const part of parts) {
         exchange.write(encodeUtf8(part));
         await nextIteration();
         while (!exchange.writable && !isAborted()) {
@@ -163,7 +170,7 @@ export class Gateway {
         if (isAborted()) return;
       }
     } finally {
-      exchange.account.hold(-parts.cost);
+      exchange.account.hold(-cost);
     }
     exchange.end();
   }

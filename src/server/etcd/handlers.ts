@@ -29,6 +29,7 @@ export interface ChunkedResponse {
   /** The memory that the response takes until its last chunk is encoded. */
   readonly cost: number;
   protobuf(): Iterable<Uint8Array>;
+  /** It can be iterated several times. By itself, it keeps little more than `cost` alive, so it may wait for a client. */
   json(): Iterable<string>;
 }
 

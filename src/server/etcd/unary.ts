@@ -14,12 +14,19 @@ import {
 } from "../../protocol/etcd/messages.ts";
 import { GRPC, GrpcError, neverProposed } from "../../protocol/etcd/status.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
+import { copyKeyValue } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
-import type { Response, Result } from "../../protocol/responses.ts";
+import type { RangeResult, Response, Result } from "../../protocol/responses.ts";
 import { rangeCost } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
 import type { Caller, ChunkedResponse, GrpcHandler, Unary } from "./handlers.ts";
+
+/**
+ * Key-values are views of the store's slabs, and a few can keep the whole value cache alive. So a result up to this cost
+ * is copied before it waits for a client. A larger one is charged for a good part of what it can keep alive.
+ */
+const COPIED_COST_MAX = 8 << 20;
 
 /** Requests that could keep running long after their caller has cancelled. */
 function isLongRunning(request: Request): boolean {
@@ -43,13 +50,14 @@ function asEtcd(response: Response): Response {
 
 function inChunks({ header, result }: Response): ChunkedResponse | undefined {
   if (result.kind !== "range" || !isLargeRange(result)) return undefined;
-  const range = { header, result };
-  return {
-    result,
-    cost: rangeCost(result.kvs),
-    protobuf: () => rangeInChunks(range),
-    json: () => rangeJsonInChunks(range),
-  };
+  const [range, cost] = [{ header, result }, rangeCost(result.kvs)];
+  return { result, cost, protobuf: () => rangeInChunks(range), json: () => jsonChunks(range, cost) };
+}
+
+function jsonChunks({ header, result }: Response<RangeResult>, cost: number): Iterable<string> {
+  const { kind, revision, count, more } = result;
+  const kvs = cost <= COPIED_COST_MAX ? result.kvs.map(copyKeyValue) : result.kvs;
+  return { [Symbol.iterator]: () => rangeJsonInChunks({ header, result: { kind, revision, count, more, kvs } }) };
 }
 
 function unaryHandler(service: Service, method: Method<Request, Response>): Unary<Request, Response> {
