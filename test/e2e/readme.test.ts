@@ -87,6 +87,6 @@ test("the replica prints the error and exits with 1 if its last writes are in no
 
 test("the simulation finds the bug of the program", { timeout: 600_000 }, async () => {
   const { code, stderr } = await start([], { cwd: project(), program: ["simulation.mjs"] }).ended;
-  const summary = /seed \d+: unfenced write: web\d writes balance\/ada after it has lost the lock "locks\/ada"/;
-  expect([code, stderr, README]).toEqual([1, expect.stringMatching(summary), expect.stringMatching(summary)]);
+  const [summary] = /^seed \d+: unfenced write: .*/m.exec(README)!;
+  expect([code, stderr]).toEqual([1, expect.stringContaining(summary)]);
 });
