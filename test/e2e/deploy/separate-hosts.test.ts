@@ -186,8 +186,14 @@ test.skipIf(!canMakeHosts)(
       expect(stdout + stderr).toMatch(/another replica.*node\.status\.reason.*quorate recover/);
       expect(stdout + stderr).not.toContain("quorate cluster");
     }
-    expect(await web.printed(four, /recover .*--dry-run/).ended).toMatchObject({ code: 0 });
-    expect(await web.printed(four, /recover \S+$/).ended).toMatchObject({ code: 0 });
+    // The dead replicas are still in DNS. So each command refuses, and prints one that names them as gone.
+    for (const pattern of [/recover .*--dry-run/, /recover \S+$/]) {
+      const { code, stderr } = await web.printed(four, pattern).ended;
+      const [, advised, gone] = /quorate (recover .*? --gone ([\w:/.,]+\d))/.exec(stderr) ?? [];
+      expect(code).not.toBe(0);
+      expect(gone?.match(/[\d.]+(?=:7401)/g)?.sort(), stderr).toEqual([first.address, second.address].sort());
+      expect(await web.quorate(four, advised!)).toMatchObject({ code: 0 });
+    }
     await web.untilHealthy();
     await web.expectDeposit(five, "e", 4);
 
