@@ -159,8 +159,9 @@ class TurnClock implements Clock {
   }
 }
 
-/** The renewal that a read belongs to. The expirer's own reads have no name. */
-const RENEWAL = new AsyncLocalStorage<string>();
+/** The renewal or the handover that a read or a proposal belongs to. The expirer's own have no name. */
+const CALLER = new AsyncLocalStorage<string>();
+const HANDOVER = "handover";
 
 /** A member without its Raft core. It proposes, reads and applies in the order in which `Replica` does. */
 class Member implements Live<Input & Moment, Output> {
@@ -185,6 +186,8 @@ class Member implements Live<Input & Moment, Output> {
   /** The renewals in flight, each with its number and arrival time. */
   readonly #holders = new Set<string>();
   #preparations = 0;
+  /** The indexes of a handover's entries in flight. Such an entry can look like one that has only a timestamp. */
+  readonly #handoverEntries = new Set<number>();
   #crash: unknown;
   #moment: Moment = { seconds: 0, next: 0 };
   #proposed: Uint8Array[] = [];
@@ -226,7 +229,7 @@ class Member implements Live<Input & Moment, Output> {
         this.#apply(input.entry, input.isNewTerm);
         break;
       case "renew":
-        void RENEWAL.run(`${input.number}`, () => this.#renew(input.number));
+        void CALLER.run(`${input.number}`, () => this.#renew(input.number));
         break;
       case "answer":
         for (const read of this.#pendingReads) read.index ??= input.index;
@@ -236,7 +239,7 @@ class Member implements Live<Input & Moment, Output> {
         this.#hear(input.committed);
         break;
       case "prepare":
-        void this.#prepare();
+        void CALLER.run(HANDOVER, () => this.#prepare());
         break;
       case "restart":
         this.#restart();
@@ -273,6 +276,7 @@ class Member implements Live<Input & Moment, Output> {
       [...this.#readers].map(({ name, round }) => `${name} ${this.#rounds - round}`).sort(),
       this.#holders,
       this.#preparations,
+      this.#handoverEntries,
       // The state hash does not cover these.
       this.#machine.timestamps.last,
       this.#machine.timestamps.inherited,
@@ -312,7 +316,7 @@ class Member implements Live<Input & Moment, Output> {
         callPeer: () => Promise.reject(new Error("the holder asks the leader itself")),
         propose: (command, _, { onlyInTerm } = {}) => this.#propose(command, onlyInTerm),
         linearizable: (deadline, lease) => {
-          const name = `${RENEWAL.getStore()} ${lease} ${this.#soft.term} ${this.#machine.applied.term}`;
+          const name = `${CALLER.getStore()} ${lease} ${this.#soft.term} ${this.#machine.applied.term}`;
           const asker = { name, round: this.#rounds };
           this.#readers.add(asker);
           const mayRevoke = (one: LeaseId, index: LogIndex): boolean =>
@@ -352,10 +356,10 @@ class Member implements Live<Input & Moment, Output> {
   }
 
   #propose(command: Command, onlyInTerm: Term | undefined): Promise<Applied> {
-    return new Promise((resolve, reject) => {
+    const index = logIndex(this.#moment.next + this.#proposed.length);
+    const applied = new Promise<Applied>((resolve, reject) => {
       const proposals = this.#proposals;
       const { role, term: now } = this.#soft;
-      const index = logIndex(this.#moment.next + this.#proposed.length);
       // The place in the log, so that equal logs have equal entries.
       const ref = 1_000 * now + index;
       const sealed = prepareEnvelope({ ...envelopeOf(command, ref), proposer: memberId(this.#id), user: SYSTEM_USER });
@@ -367,6 +371,9 @@ class Member implements Live<Input & Moment, Output> {
       this.#proposed.push(sealed.data);
       proposals.appended(proposals.proposeBatch([proposal], undefined).ref, { index, term: now });
     });
+    if (CALLER.getStore() !== HANDOVER) return applied;
+    this.#handoverEntries.add(index);
+    return applied.finally(() => this.#handoverEntries.delete(index));
   }
 
   #ask(): void {
@@ -515,7 +522,7 @@ export class LeasesModel implements Model {
   async check(most: number): Promise<void> {
     for (const part of this.#members) await part.check(most);
     // Otherwise every promise of this process stays slower, also in other test files.
-    RENEWAL.disable();
+    CALLER.disable();
   }
 
   events(world: World): readonly number[] {

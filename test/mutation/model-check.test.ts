@@ -45,6 +45,7 @@ const UNSEEN: Readonly<Record<string, string>> = {
   "f3-stuck-probe": "violates no invariant: the group only stalls",
   "a18-never-responds": "violates no invariant: the leader only misses an acknowledgement",
   "r12-commit-held-back": "violates no invariant: the read only takes longer",
+  "r12-lost-commit-not-repeated": "violates no invariant: the read only waits for a heartbeat",
   "r12-read-repeats-probe": "violates no invariant: the leader only sends more",
   "m5-no-auto-leave": "violates no invariant: the group only stays in the joint phase",
   "t4-ignore-refusal-term": "violates no invariant: the group only finds no leader",
