@@ -154,8 +154,15 @@ export const CASES: readonly Case[] = [
   {
     name: "leases/two-renewals",
     what: "a lease of 3 s, two renewals, a new leader, and a second in which nothing happens",
-    model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }),
-    worlds: 494_241,
+    model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }, { ttl: 3, checkpointInterval: 1, hasHolder: true }),
+    worlds: 721_583,
+    long: true,
+  },
+  {
+    name: "leases/two-timestamps",
+    what: "a key with a ttl of 3 s, two renewals with their timestamps, and a new leader",
+    model: leases({ seconds: 5, renew: 2, elect: 1 }),
+    worlds: 63_223,
     long: true,
   },
   {

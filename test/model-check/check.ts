@@ -2,8 +2,8 @@ import { expect, test } from "vitest";
 import type { Case } from "./cases.ts";
 import { search } from "./search.ts";
 
-/** The largest case takes four minutes of CPU time. The timeout only catches hangs. */
-const TIMEOUT_MS = 900_000;
+/** The largest case takes seven minutes of CPU time. The timeout only catches hangs. */
+const TIMEOUT_MS = 2_700_000;
 
 /**
  * One test per case: every interleaving preserves all invariants, and the search visits no fewer worlds than before.

@@ -39,6 +39,8 @@ const OTHER = leaseId(8n);
 export interface Times {
   readonly ttl: number;
   readonly checkpointInterval: number;
+  /** The first lease is an ordinary one, and not that of a key with a `ttl`. So its renewals commit no timestamps. */
+  readonly hasHolder?: boolean;
   /** The TTL of the second lease, if there is one. */
   readonly otherTtl?: number;
   /**
@@ -48,10 +50,10 @@ export interface Times {
   readonly minimumTtls?: { readonly [member: number]: number };
 }
 
-const firstEntries = ({ ttl, otherTtl }: Times): readonly Uint8Array[] => [
+const firstEntries = ({ ttl, otherTtl, hasHolder }: Times): readonly Uint8Array[] => [
   new Uint8Array(),
   encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: LEASE, ttl })),
-  encodeEnvelope(envelopeOf(put("key", "", { lease: LEASE }))),
+  encodeEnvelope(envelopeOf(put(hasHolder === true ? "held" : "key", "", { lease: LEASE }))),
   ...(otherTtl === undefined ? [] : [encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: OTHER, ttl: otherTtl }))]),
 ];
 
