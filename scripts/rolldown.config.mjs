@@ -52,6 +52,8 @@ export const forNode = (commit) => ({
         { name: "client", test: /src.(concurrency.|(embed.connect|health.autopilot)\.ts)/ },
         // With `thread`, the application's thread loads no more than this.
         { name: "node", test: /src.embed.(node|snapshot|thread)\.ts/ },
+        // `saveSnapshot` verifies its file without the code of a member.
+        { name: "snapshot-file", test: /src.(storage.snapshot-file|platform.node.checksum)\.ts/ },
         { name: "member", test: /src.embed.(autopilot|snapshot-storage)\.ts/ },
       ],
     },

@@ -10,7 +10,7 @@ import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
-import { writeFileAtomically } from "../platform/node/files.ts";
+import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
@@ -71,7 +71,12 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
     }
   };
   await writeFileAtomically(file, counted(), async (part) => {
-    summary.resolve(await snapshotStatus(part));
+    // Not `snapshotStatus`, which loads all code of a member.
+    const [{ inspectSnapshot }, { nodeChecksum }] = await Promise.all([
+      import("../storage/snapshot-file.ts"),
+      import("../platform/node/checksum.ts"),
+    ]);
+    summary.resolve(printable(await inspectSnapshot(readFileChunks(part), nodeChecksum)));
   });
   return summary.promise;
 }
