@@ -143,13 +143,14 @@ export class Gateway {
    */
   async #sendInChunks(
     exchange: HttpExchange,
-    parts: Iterable<string>,
+    json: Promise<Iterable<string>>,
     cost: number,
     isAborted: () => boolean,
   ): Promise<void> {
     const nextIteration = () => new Promise<void>((resolve) => this.#options.service.clock.defer(resolve));
     exchange.account.hold(cost);
     try {
+      const parts = await json;
       // Without a length, the body has several HTTP chunks, and Perl's Net::Etcd parses only one. The chunks are encoded
       // twice, so that the whole body is never in memory. They are ASCII, because keys and values are in base64.
       let length = 0;

@@ -29,8 +29,8 @@ export interface ChunkedResponse {
   /** The memory that the response takes until its last chunk is encoded. */
   readonly cost: number;
   protobuf(): Iterable<Uint8Array>;
-  /** It can be iterated several times. By itself, it keeps little more than `cost` alive, so it may wait for a client. */
-  json(): Iterable<string>;
+  /** The chunks can be iterated several times. They keep little more than `cost` alive, so they may wait for a client. */
+  json(): Promise<Iterable<string>>;
 }
 
 /** One request and one response. `signal` is set only if `isLongRunning`. */

@@ -1,6 +1,7 @@
 /** Handlers for etcd's unary gRPC methods. Most of them map directly to a quorate request. */
 
 import { StoreError } from "../../base/errors.ts";
+import type { Clock } from "../../platform/clock.ts";
 import {
   CALLS,
   DEFRAGMENT,
@@ -18,6 +19,7 @@ import { copyKeyValue } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../protocol/responses.ts";
+import { convertInSlices } from "../../transport/long-results.ts";
 import { rangeCost } from "../../transport/memory-costs.ts";
 import type { Service } from "../service.ts";
 import type { Caller, ChunkedResponse, GrpcHandler, Unary } from "./handlers.ts";
@@ -48,16 +50,19 @@ function asEtcd(response: Response): Response {
   return { header, result: { ...result, version: ETCD_VERSION, ...more } };
 }
 
-function inChunks({ header, result }: Response): ChunkedResponse | undefined {
+function inChunks(clock: Clock, { header, result }: Response): ChunkedResponse | undefined {
   if (result.kind !== "range" || !isLargeRange(result)) return undefined;
   const [range, cost] = [{ header, result }, rangeCost(result.kvs)];
-  return { result, cost, protobuf: () => rangeInChunks(range), json: () => jsonChunks(range, cost) };
+  return { result, cost, protobuf: () => rangeInChunks(range), json: () => jsonChunks(clock, range, cost) };
 }
 
-function jsonChunks({ header, result }: Response<RangeResult>, cost: number): Iterable<string> {
-  const { kind, revision, count, more } = result;
-  const kvs = cost <= COPIED_COST_MAX ? result.kvs.map(copyKeyValue) : result.kvs;
-  return { [Symbol.iterator]: () => rangeJsonInChunks({ header, result: { kind, revision, count, more, kvs } }) };
+async function jsonChunks(
+  clock: Clock,
+  { header, result }: Response<RangeResult>,
+  cost: number,
+): Promise<Iterable<string>> {
+  const kept = cost <= COPIED_COST_MAX ? await convertInSlices(clock, result, result.kvs, copyKeyValue) : result;
+  return { [Symbol.iterator]: () => rangeJsonInChunks({ header, result: kept }) };
 }
 
 function unaryHandler(service: Service, method: Method<Request, Response>): Unary<Request, Response> {
@@ -78,7 +83,7 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
         throw mayRetry && StoreError.is(error, "STOPPED") && error.outcome === "rejected" ? neverProposed() : error;
       }
     },
-    inChunks,
+    inChunks: (response) => inChunks(service.clock, response),
     nativeRequest: (request) => request,
   };
 }
