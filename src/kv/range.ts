@@ -30,8 +30,8 @@ export interface RangeContext extends ReadContext {
   readonly walker?: KeyWalker | undefined;
 }
 
-/** Reads one key. With `own`, the caller may keep and change the bytes of the result. */
-export function readOne(store: Store, request: RangeRequest, context: ReadContext, own: boolean): RangeResult {
+/** Reads one key. */
+export function readOne(store: Store, request: RangeRequest, context: ReadContext): RangeResult {
   const { keys, records } = store;
   const { at, current, resultLimit } = context;
   const key = keys.find(request.key);
@@ -41,13 +41,11 @@ export function readOne(store: Store, request: RangeRequest, context: ReadContex
   if (count > 0 && !request.countOnly && filterOf(request, keys)?.(key, record) !== false) {
     const main = keys.mainOf(key, record);
     const sub = keys.subOf(key, record);
-    if (!own && resultLimit.isPacked && request.keysOnly !== true) {
+    if (resultLimit.isPacked && request.keysOnly !== true) {
       const one = records.pack(main, sub);
       return new PackedRange(current, resultLimit.take(one.length) ? [one] : [], false, 1);
     }
-    let kv: KeyValue;
-    if (request.keysOnly) kv = store.keyAt(key, record);
-    else kv = own ? records.readOwn(main, sub, request.key) : records.read(main, sub);
+    const kv = request.keysOnly ? store.keyAt(key, record) : records.read(main, sub);
     if (resultLimit.take(sizeOf(kv))) kvs.push(kv);
   }
   return { kind: "range", revision: current, kvs, more: false, count };
@@ -60,7 +58,7 @@ export function* readRange(store: Store, request: RangeRequest, context: RangeCo
   const span = spanOf(request.key, request.rangeEnd);
   if (span.single) {
     budget.left -= 2;
-    return readOne(store, request, context, false);
+    return readOne(store, request, context);
   }
   if (isInKeyOrder(request)) {
     if (request.keysOnly === true) return yield* readKeys(store, request, span, context);

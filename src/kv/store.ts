@@ -28,8 +28,6 @@ export interface RecordStore {
   read(main: number, sub: number, fillCache?: boolean): Change;
   /** Like `read`, but only for puts. The record is decoded only when its content is needed. */
   pack(main: number, sub: number, fillCache?: boolean): PackedKeyValue;
-  /** Like `read`, but the caller may keep and change the bytes. */
-  readOwn(main: number, sub: number, key: Uint8Array): Change;
   /** Like `read`, but only for puts, and the value is empty. The caller may keep and change the key. */
   readWithoutValue(main: number, sub: number): KeyValue;
   /** The lease in the newest record of a key, from memory. `key` is the key's number in the index. */

@@ -47,10 +47,9 @@ export interface Service {
   dispatch(request: Request, call: CallOptions, identity: Identity, caller: Waiter<Response>): void;
   /**
    * Serves a serializable read of one key synchronously. `undefined` means that the read has to wait, so use `handle`.
-   * Throws the errors of `handle`. With `own` the result is a copy, otherwise it is valid only during this event loop
-   * iteration.
+   * Throws the errors of `handle`. The result is valid only during this event loop iteration.
    */
-  handleNow(request: RangeRequest, identity: Identity, own: boolean): Response<RangeResult> | undefined;
+  handleNow(request: RangeRequest, identity: Identity): Response<RangeResult> | undefined;
   /**
    * Keeps the result of a large read in the budget of reads, until the returned function is called, once. Undefined for
    * all other results. Call it in the iteration of the event loop in which the response arrives. Other reads wait

@@ -31,10 +31,6 @@ class MemoryRecords implements RecordStore {
     const kv = this.read(main, sub);
     return { length: lengthOf(kv), write: () => {}, unpack: () => kv };
   }
-  readOwn(main: number, sub: number, key: Uint8Array): KeyValue {
-    const kv = this.read(main, sub);
-    return { ...kv, key, value: kv.value.slice() };
-  }
   readWithoutValue(main: number, sub: number): KeyValue {
     const kv = this.read(main, sub);
     return { ...kv, key: kv.key.slice(), value: EMPTY };

@@ -3,6 +3,7 @@
  * may be one key on a lease, and its holder may ignore a failed keep-alive. So such a key must neither vanish nor
  * expire while its holder runs.
  */
+import { copyBytes } from "../../base/bytes.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
@@ -41,7 +42,7 @@ export async function liveLeasesOf(sealed: StateMachine, clock: Clock): Promise<
       const key = sealed.store.keys.nameOf(number).slice();
       // A key in a queue would get another place and another fencing token. A key with a `ttl` is data.
       if (endsWithLease({ key, lease: id }) || isTtlOf(key, id)) continue;
-      const { value } = sealed.rangeOne({ kind: "range", key }, true)!.kvs[0]!;
+      const value = copyBytes(sealed.rangeOne({ kind: "range", key })!.kvs[0]!.value);
       if (value.length > SMALL_VALUE_BYTES) left -= value.length;
       if (left < 0) return [];
       own.push({ kind: "put", key, value, lease: id });

@@ -69,8 +69,7 @@ function unaryHandler(service: Service, method: Method<Request, Response>): Unar
   return {
     method,
     isLongRunning: (request) => isLongRunning(request) || service.isDelayed(request),
-    handleNow: (request, { identity }) =>
-      request.kind === "range" ? service.handleNow(request, identity, false) : undefined,
+    handleNow: (request, { identity }) => (request.kind === "range" ? service.handleNow(request, identity) : undefined),
     async handle(request, { timeoutMs, identity }, signal) {
       // `callerOf` has checked this, but the request may have arrived later than its headers.
       if (service.isUnavailable) throw neverProposed();

@@ -133,20 +133,19 @@ export function validateRequest(request: Request, maxTxnOps: number): void {
 }
 
 /**
- * Serves a serializable read of one key synchronously. Undefined for all other requests. With `own` the response is a
- * copy. `admit` throws if the caller may not read the key.
+ * Serves a serializable read of one key synchronously. Undefined for all other requests. `admit` throws if the caller
+ * may not read the key.
  */
 export function readNow(
   raftHost: RaftHost,
   responder: Responder,
   request: RangeRequest,
-  own: boolean,
   admit: () => unknown,
 ): Response<RangeResult> | undefined {
   if (request.serializable !== true) return undefined;
   checkRange(request);
   admit();
-  const result = raftHost.machine.rangeOne(request, own);
+  const result = raftHost.machine.rangeOne(request);
   return result === undefined ? undefined : responder.respond(result);
 }
 

@@ -118,7 +118,7 @@ for (const [way, ask] of Object.entries(ways)) {
 
 test("a read on the synchronous path is rejected too", () => {
   const read = { kind: "range", key, serializable: true } as const;
-  expect(() => server.handleNow(read, ANONYMOUS, true)).toThrow(expect.objectContaining({ code: "UNAUTHENTICATED" }));
+  expect(() => server.handleNow(read, ANONYMOUS)).toThrow(expect.objectContaining({ code: "UNAUTHENTICATED" }));
 });
 
 test("a watch is rejected, also from a past revision", async () => {
