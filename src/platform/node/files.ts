@@ -14,7 +14,7 @@ const PRIVATE_FILE_MODE = 0o600;
 
 /**
  * Fsyncs an open file. Do not call `sync` or `datasync` of a `FileHandle`: Yarn Plug'n'Play replaces
- * `node:fs/promises`, and its handles throw "Method not implemented".
+ * `node:fs/promises`, and its handles throw "Method not implemented" (findings/yarn-pnp-file-handles-cannot-sync.sh).
  */
 const sync: (descriptor: number) => Promise<void> = promisify(fsync);
 

@@ -1,5 +1,6 @@
 /**
  * etcd's published alert rules work with quorate's metrics: each alert fires for its cause.
+ * `etcdMembersDown` misses a partition, as on etcd (findings/etcd-alert-members-down-ignores-failed-messages.sh).
  *
  * @module-tag nightly
  */

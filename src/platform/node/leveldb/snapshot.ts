@@ -1,7 +1,8 @@
 /**
  * Point-in-time reads that hold no snapshot of LevelDB (docs/internals/design/storage.md#leveldb-snapshots). Under a
  * snapshot, a compaction of LevelDB 1.20 can split the versions of a key between two tables, and an old version then
- * comes back. An iterator needs no snapshot once it exists, because it keeps its own tables and memtables.
+ * comes back (findings/leveldb-brings-back-an-old-version-after-a-snapshot.sh). An iterator needs no snapshot once it
+ * exists, because it keeps its own tables and memtables.
  */
 import { EMPTY } from "../../../base/bytes.ts";
 import type { DatabaseIterator } from "../../disk.ts";
