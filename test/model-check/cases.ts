@@ -44,6 +44,8 @@ const leases = (budget: LeasesBudget, times?: LeaseTimes) => async (): Promise<M
   return new LeasesModel(budget, times);
 };
 
+/** A renewal of a key with a `ttl` usually commits a timestamp. That hides the bugs of renewals which commit nothing. */
+const WITH_HOLDER: LeaseTimes = { ttl: 3, checkpointInterval: 1, hasHolder: true };
 /** The lease is too short for a periodic checkpoint. */
 const HANDOVERS: LeaseTimes = { ttl: 3, checkpointInterval: 9, minimumTtls: { 1: 1, 2: 1 } };
 
@@ -139,6 +141,13 @@ export const CASES: readonly Case[] = [
     long: true,
   },
   {
+    name: "leases/elect-holder",
+    what: "the same with an ordinary lease, whose renewals commit no timestamps",
+    model: leases({ seconds: 4, renew: 1, elect: 1, late: 1 }, WITH_HOLDER),
+    worlds: 55_871,
+    long: true,
+  },
+  {
     name: "leases/restart",
     what: "a lease of 3 s, a new leader that has just restarted, and a second in which nothing happens",
     model: leases({ seconds: 5, elect: 1, restart: 1, late: 1 }),
@@ -154,7 +163,7 @@ export const CASES: readonly Case[] = [
   {
     name: "leases/two-renewals",
     what: "a lease of 3 s, two renewals, a new leader, and a second in which nothing happens",
-    model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }, { ttl: 3, checkpointInterval: 1, hasHolder: true }),
+    model: leases({ seconds: 5, renew: 2, elect: 1, late: 1 }, WITH_HOLDER),
     worlds: 721_583,
     long: true,
   },
@@ -170,6 +179,13 @@ export const CASES: readonly Case[] = [
     what: "two long leases with checkpoints, a renewal, and a new leader",
     model: leases({ seconds: 14, renew: 1, elect: 1 }, { ttl: 7, otherTtl: 9, checkpointInterval: 2 }),
     worlds: 41_385,
+    long: true,
+  },
+  {
+    name: "leases/clock-holder",
+    what: "the same with an ordinary lease",
+    model: leases({ seconds: 14, renew: 1, elect: 1 }, { ttl: 7, otherTtl: 9, checkpointInterval: 2, hasHolder: true }),
+    worlds: 44_994,
     long: true,
   },
   {
@@ -219,6 +235,13 @@ export const CASES: readonly Case[] = [
     what: "a renewal around a handover, whose transfer may fail",
     model: leases({ seconds: 4, prepare: 1, renew: 1, elect: 1 }, HANDOVERS),
     worlds: 25_906,
+    long: true,
+  },
+  {
+    name: "leases/handover-renew-twice",
+    what: "the same with a second renewal, which the timestamp of the first may cover",
+    model: leases({ seconds: 3, prepare: 1, renew: 2, elect: 1 }, HANDOVERS),
+    worlds: 223_910,
     long: true,
   },
   {

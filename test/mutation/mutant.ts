@@ -254,5 +254,8 @@ export const ONCE: Probe = {
   kind: "small",
   cases: ["repeat", "forget", "elect", "restart", "snapshot"].map((name) => `client-sessions/${name}`),
 };
-export const LEASE: Probe = { kind: "small", cases: ["leases/renew", "leases/elect", "leases/restart"] };
+export const LEASE: Probe = {
+  kind: "small",
+  cases: ["leases/renew", "leases/elect-holder", "leases/elect", "leases/restart"],
+};
 export const PERMISSIONS = sim(3, { seconds: 12, workload: "permissions", faults: [] });

@@ -160,9 +160,9 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   },
   {
     id: "route-stays-local",
-    what: "calls wait for the removed member in their process",
+    what: "calls wait for the member in their process, although the client has left it",
     edits: [{ in: "NodeRoute.#retireLocal", find: "local.channel.retire()", replace: "{}" }],
-    probe: { kind: "rule", file: ROUTER, name: "keeps its lock, its watch and its writes" },
+    probe: { kind: "rule", file: ROUTER, name: "uses another voter while its own cannot reach the leader" },
   },
   {
     id: "client-queues-ignore-limits",

@@ -454,7 +454,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
     id: "app-present-old-lease",
     what: "a live process leaves its key to a lease that nobody can renew",
     edits: [{ in: "EphemeralKey.#mayBeAlive", find: "return false;", replace: "return true;" }],
-    probe: { kind: "rule", file: "test/robustness/simulation/after-recovery.test.ts", name: "registering again" },
+    probe: { kind: "rule", file: "test/robustness/simulation/after-recovery.test.ts", name: "loses its key to a live" },
   },
   concurrency(
     "present-no-lease",

@@ -62,7 +62,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     id: "l-clock-charges-renewal",
     what: "a renewal between two entries leaves the checkpoint, which the lease clock then shortens",
     edits: [{ in: "Expiry.renew", find: "lease.expiresAt !== NO_CHECKPOINT", replace: "false" }],
-    probe: { kind: "small", cases: ["leases/clock"] },
+    probe: { kind: "small", cases: ["leases/clock-holder"] },
   },
   {
     id: "l-inherits-checkpoint",
@@ -216,7 +216,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     id: "l-handover-overlooked",
     what: "a renewal overlooks the checkpoint that a handover has in flight",
     edits: [{ in: "Expiry.#isCheckpointInFlight", find: "ids.has(id)", replace: "false" }],
-    probe: { kind: "small", cases: ["leases/handover-renew"] },
+    probe: { kind: "small", cases: ["leases/handover-renew-twice"] },
   },
   {
     id: "l-handover-high-floor",

@@ -106,12 +106,12 @@ function heartbeat({ world, replicas }: Rig, lease: LeaseId, host = "a") {
 }
 
 /** Loses the only replica with its disk, and recovers from the backups with the default delay. */
-async function recoverLost(rig: Rig): Promise<void> {
+async function recoverLost(rig: Rig, request: RecoveryRequest = {}): Promise<void> {
   await rig.world.runFor(6_000);
   rig.replicas.kill("a", "power loss");
   rig.world.host("a").replaceDisk();
   await rig.start(["a"], { listenClientUrl: "ws://db:7400" });
-  await rig.world.settle(rig.replicas.get("a").autopilot.recover({}), 120_000);
+  await rig.world.settle(rig.replicas.get("a").autopilot.recover(request), 120_000);
   await rig.ready(15_000);
 }
 
@@ -168,6 +168,18 @@ describe("a lease from before a recovery", () => {
     await world.runFor(10_000);
     expect(await world.settle(client.getText("services/7"))).toBe("live process");
     expect(registration!.signal.aborted).toBe(false);
+  });
+
+  test("loses its key to a live process whose registration is not in the backup", async () => {
+    const rig = await running(6);
+    const { world } = rig;
+    const client = await world.settle(simulatedClient(world, "remote", [URL.replace("http:", "ws:")]));
+    const { revision } = await world.settle(client.put("services/7", "earlier process", { lease: await grant(rig) }));
+    const registration = await world.settle(putEphemeral(client, "services/7", "live process"));
+    await recoverLost(rig, { to: String(revision) });
+    await world.runFor(10_000);
+    expect(await world.settle(client.getText("services/7"))).toBe("live process");
+    expect(registration.signal.aborted).toBe(false);
   });
 
   test("does not keep the shards of a live process idle", async () => {
