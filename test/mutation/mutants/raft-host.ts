@@ -319,7 +319,7 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   {
     id: "l-serial-not-restored",
     what: "a restore forgets the last serial number",
-    edits: [{ in: "recordsOf", find: "hashB: hash.b", replace: "hashB: hash.b, lastSerial: 0" }],
+    edits: [{ in: "recordsOf", find: "serialAfter(found.lastSerial)", replace: "serialAfter(0)" }],
     probe: { kind: "rule", file: "test/unit/raft-host/restore.test.ts", name: "a restored state has bumped" },
   },
   {
