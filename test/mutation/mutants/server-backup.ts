@@ -124,7 +124,7 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "serves-before-target",
     "a cluster serves before its new target has responded",
     { in: "TargetGuard.waitReason", find: "this.#hasUsedTarget || this.contents !== undefined", replace: "true" },
-    "which.*is down at first.*is refused",
+    "keeps a follower from serving",
   ),
   restart(
     "stops-for-taken-target",

@@ -13,7 +13,7 @@ import { recoverDirectory } from "../../../src/replica/recovery/recover.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
 import { backupsOf, INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
-import { FIVE, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
+import { FIVE, followersOf, partition, type Rig, setUp, started, THREE } from "../../support/replica-scenario.ts";
 import { listOf, peerUrlOf, type ReplicaOptions } from "../../support/simulated-replicas.ts";
 
 const LARGE = "large".repeat(10_000);
@@ -545,6 +545,18 @@ describe("a target", () => {
     await rig.until(() => rig.replicas.failures.length > 0 || rig.stateOf("x").isReady, 5_000);
     expect(rig.replicas.failures.join()).toMatch(/^x: BAD_CONFIG.*backup target belongs to cluster/);
     expect(await rig.get("a")).toBe("1");
+  });
+
+  test("that the cluster has never used keeps a follower from serving until it responds", async () => {
+    const rig = await started(43, THREE);
+    const [follower] = followersOf(rig) as [string];
+    rig.replicas.kill(follower);
+    rig.world.backupTarget.fault = "down";
+    await rig.start([follower], { backup: {} });
+    await rig.world.runFor(10_000);
+    expect(rig.stateOf(follower)).toMatchObject({ isReady: false, reason: expect.stringContaining("backup target") });
+    rig.world.backupTarget.fault = undefined;
+    await rig.until(() => rig.stateOf(follower).isReady, 10_000);
   });
 
   test("that another cluster has taken stops no member, not even at a restart, and delays no stop", async () => {
