@@ -52,12 +52,15 @@ test("a fan-out takes one window at a time on the port, and calls do not wait fo
 test("a new watch starts before the calls that follow it, although the window is full", async () => {
   const { story, port, direct, threaded, watches } = await embedded(1_000);
   await watches(threaded, 3, "busy");
+  // The first write of a client waits for a response, which the blocked port would hold back.
+  await story.settle(threaded.put("other", ""));
   port.blocked = [];
   const { revision } = await story.settle(direct.put("busy", new Uint8Array(1_000)));
   await story.world.runFor(10);
   const watch = threaded.watch("job");
   const put = threaded.put("job", "done");
   await story.world.runFor(100);
+  expect(await story.settle(direct.getText("job"))).toBe("done");
   port.unblock();
   await story.settle(put);
   expect(await story.settle(watch.opened())).toMatchObject({ revision });
