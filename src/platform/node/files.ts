@@ -1,6 +1,6 @@
 /** Single files outside data directories, such as snapshots. Also the helpers for fsync and for reading text files. */
 
-import { fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { createReadStream, fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
@@ -62,18 +62,12 @@ export function readText(file: string): string {
   return textOf(readFileSync(file));
 }
 
-/** A piece is valid only until the caller takes the next one. Throws `DISK_FAILED`. */
+/** Throws `DISK_FAILED`. */
 export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array, void, undefined> {
   try {
-    const file = await open(path, "r");
-    try {
-      for (const buffer = new Uint8Array(READ_BYTES); ; ) {
-        const { bytesRead } = await file.read(buffer, 0, READ_BYTES, null);
-        if (bytesRead === 0) return;
-        yield buffer.subarray(0, bytesRead);
-      }
-    } finally {
-      await file.close();
+    for await (const piece of createReadStream(path, { highWaterMark: READ_BYTES })) {
+      const { buffer, byteOffset, byteLength } = piece as Buffer;
+      yield new Uint8Array(buffer, byteOffset, byteLength);
     }
   } catch (error) {
     throw fileError(error, "reading", path);
