@@ -61,7 +61,10 @@ async function jsonChunks(
   { header, result }: Response<RangeResult>,
   cost: number,
 ): Promise<Iterable<string>> {
-  const kept = cost <= COPIED_COST_MAX ? await convertInSlices(clock, result, result.kvs, copyKeyValue) : result;
+  const { kind, revision, count, more, kvs } = result;
+  // Not `result` itself, which may also hold its packed records.
+  const plain = { kind, revision, count, more, kvs };
+  const kept = cost <= COPIED_COST_MAX ? await convertInSlices(clock, plain, kvs, copyKeyValue) : plain;
   return { [Symbol.iterator]: () => rangeJsonInChunks({ header, result: kept }) };
 }
 
