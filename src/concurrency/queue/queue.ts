@@ -172,7 +172,8 @@ export class Queue<T = unknown, Input = T> {
    *
    * A job is finished when `fn` returns, or with its `commit`. If `fn` throws, the job is tried again after a backoff, and
    * the error is logged as a warning. If the worker crashes, the job runs again. So effects outside the store happen at
-   * least once. A stop, a crash and an outage use up no attempt. But a job fails if it loses its worker five times in a row.
+   * least once. A stop, a crash and an outage use up no attempt, but a timeout does while the worker still renews its lease.
+   * A job also fails if it loses its worker five times in a row.
    *
    * Resolves if `signal` aborts, and throws `CANCELLED` if the client closes. Waits out an outage and a full store, and throws
    * other errors, such as `PERMISSION_DENIED`. In each case, it first waits until all calls of `fn` have returned.

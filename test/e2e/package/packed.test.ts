@@ -54,9 +54,12 @@ it("has the licences of what it bundles, and loads each dependency", () => {
   expect(Object.keys(dependencies)).toEqual(expect.arrayContaining(["fast-jwt", "protobufjs", "ws"]));
 });
 
-it.each(["base", "client", "node", "member"])("has only ASCII in %s.js, whose text stays in memory", (chunk) => {
-  expect(isAscii(readFileSync(join(project, `node_modules/quorate/dist/cjs/${chunk}.js`)))).toBe(true);
-});
+it.each(["base", "client", "node", "snapshot-file", "member"])(
+  "has only ASCII in %s.js, whose text stays in memory",
+  (chunk) => {
+    expect(isAscii(readFileSync(join(project, `node_modules/quorate/dist/cjs/${chunk}.js`)))).toBe(true);
+  },
+);
 
 it("contains the docs that its error messages refer to", () => {
   const pages = new Set(bundledCode().match(/\bdocs\/[\w/-]+\.md/g));
