@@ -14,7 +14,7 @@ const RECORD_KEY_BYTES = 18;
 /** The most bytes that `writeKeyValue` adds to a key and a value: six tags, each with a varint. */
 const FIELDS_BYTES = 66;
 const BUFFER_BYTES = 16 << 10;
-/** The checksum is computed in JavaScript, at about a millisecond for this many bytes. */
+/** The steps of a slice count the prefetched records, and a prefetch does not see how long the values in the value log are. */
 const SLICE_BYTES = 1 << 20;
 
 /** Throws `FUTURE_REVISION` or `COMPACTED`. */
@@ -25,11 +25,22 @@ export function hashRevision(store: Store, requested: number): number {
   return at;
 }
 
+/** Lets callers prefetch records in bulk before the hash needs them. */
+export interface HashCursor {
+  /** The next record to read. Undefined until the records are sorted. */
+  next: { readonly main: number; readonly sub: number } | undefined;
+}
+
 /**
  * Hashes only the records that the last compaction keeps. Others may still be stored, because each member removes them
  * at its own pace. The caller must pin `compactRevision` (`Store.pin`).
  */
-export function* hashKv(store: Store, at: number, budget: Budget): Slices<HashKvResult> {
+export function* hashKv(
+  store: Store,
+  at: number,
+  budget: Budget,
+  cursor: HashCursor = { next: undefined },
+): Slices<HashKvResult> {
   const { compactRevision, revision: current, keys } = store;
   const found = new RecordList();
   /**
@@ -66,6 +77,7 @@ export function* hashKv(store: Store, at: number, budget: Budget): Slices<HashKv
     }
   };
   while (done < order.length) {
+    cursor.next = { main: mains[order[done]!]!, sub: subs[order[done]!]! };
     yield;
     hashSlice();
   }

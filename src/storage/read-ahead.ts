@@ -14,6 +14,18 @@ export async function firstPair(iterator: DatabaseIterator): Promise<StoredPairs
   }
 }
 
+/** Reads up to `count` pairs, until they have `bytes`. Leaves the iterator open. A single `next` may return far fewer. */
+export async function nextPairs(iterator: DatabaseIterator, count: number, bytes: number): Promise<StoredPairs> {
+  const all: StoredPairs[number][] = [];
+  for (let left = bytes; left > 0 && all.length < count; ) {
+    const pairs = await iterator.next(count - all.length);
+    if (pairs.length === 0) break;
+    for (const [, value] of pairs) left -= value.length;
+    all.push(...pairs);
+  }
+  return all;
+}
+
 /** Reads all pairs in batches. It prefetches the next batch while the caller uses the current one. */
 export async function* readAhead(
   iterator: DatabaseIterator,

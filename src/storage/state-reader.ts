@@ -1,4 +1,5 @@
 /** Reads single records from a state database and its value log, and verifies their checksums. */
+import { toByteString } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -21,6 +22,11 @@ export class StateReader {
   readonly #blockKey = new Uint8Array(BLOCK_KEY_BYTES);
   /** The block that was read last: neighbours are often read together. */
   #opened: { readonly block: Block; readonly stored: Uint8Array } | undefined;
+  /**
+   * Records that the database has now, by the byte string of their key. Each is verified and removed when it is read. In the
+   * value cache, they would evict more useful values.
+   */
+  prefetched: Map<string, Uint8Array> = new Map();
 
   constructor(database: Database, path: string, checksum: Checksum, values: ValueLog | undefined) {
     this.#database = database;
@@ -33,12 +39,20 @@ export class StateReader {
   stored(key: Uint8Array): Uint8Array | undefined {
     let stored: Uint8Array | undefined;
     try {
-      stored = this.#database.getSync(key);
+      stored = this.#takePrefetched(key) ?? this.#database.getSync(key);
     } catch (error) {
       throw asCorruption(error, stateCorrupt, this.path);
     }
     if (stored === undefined) return undefined;
     if (openRecord(key, stored, this.checksum) === undefined) throw corruptRecord(this.path, key);
+    return stored;
+  }
+
+  #takePrefetched(key: Uint8Array): Uint8Array | undefined {
+    if (this.prefetched.size === 0) return undefined;
+    const name = toByteString(key);
+    const stored = this.prefetched.get(name);
+    this.prefetched.delete(name);
     return stored;
   }
 
@@ -61,6 +75,7 @@ export class StateReader {
 
   /** Call this after each flush, because it may have rewritten blocks. */
   forgetBlocks(): void {
+    this.prefetched.clear();
     this.#opened = undefined;
   }
 

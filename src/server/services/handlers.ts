@@ -130,9 +130,11 @@ export class Responder {
     this.#raftHost.submit(command, deadline, new WriteWaiter(this, caller), { operation, encoded, user });
   }
 
-  /** Reads in slices, so that the event loop is not blocked. */
-  inSlices<R>(steps: Steps<R>, call: ReadCall): Promise<R> {
-    return this.#reads.run(steps, call);
+  /**
+   * Reads in slices, so that the event loop is not blocked. `prepare` returns the number of steps for the next slice.
+   */
+  inSlices<R>(steps: Steps<R>, call: ReadCall, prepare?: () => Promise<number>): Promise<R> {
+    return this.#reads.run(steps, call, prepare);
   }
 }
 

@@ -5,9 +5,11 @@ import { EVERY_MEMBER } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import type { AlarmRequest, StatsRequest } from "../../protocol/requests.ts";
-import type { Response, StatsResult } from "../../protocol/responses.ts";
+import type { HashKvResult, Response, StatsResult } from "../../protocol/responses.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { Call, Handlers, Responder } from "./handlers.ts";
+import type { ReadCall } from "./read-scheduler.ts";
+import { READ_STEPS_PER_SLICE } from "./read-scheduler.ts";
 import type { SnapshotSessions } from "./snapshot-sessions.ts";
 import type { MemberStatus } from "./status.ts";
 
@@ -34,7 +36,7 @@ export function maintenanceHandlers({
   return {
     alarm: async (request, call) => alarm(raftHost, responder, request, call),
     hashKv: async (request, call) => {
-      return responder.respond(await responder.inSlices(raftHost.machine.startHashKv(request.revision ?? 0), call));
+      return responder.respond(await hashKv(raftHost, responder, request.revision ?? 0, call));
     },
     snapshot: async (request, { signal }) => responder.respond(await snapshots.handle(request, signal)),
     status: async () => {
@@ -70,4 +72,19 @@ async function alarm(
   // No member acts on this alarm, so it must not be raised.
   if (action === "activate" && alarm === "corrupt") throw malformedRequest("a corrupt alarm cannot be raised");
   return responder.write({ kind: "alarm", action, member, alarm }, { deadline, signal, user });
+}
+
+/** Hashes the records in the order in which the state stores them, so they can be read in bulk. */
+export async function hashKv(
+  raftHost: RaftHost,
+  responder: Responder,
+  revision: number,
+  call: ReadCall,
+): Promise<HashKvResult> {
+  const read = raftHost.machine.startHashKv(revision);
+  return responder.inSlices(read, call, async () => {
+    const { next } = read.cursor;
+    // `readAhead` finds nothing if the next records are still in memory.
+    return (next && (await raftHost.readAhead(next.main, next.sub))) || READ_STEPS_PER_SLICE;
+  });
 }

@@ -45,17 +45,18 @@ export class ReadScheduler {
     this.#budget = budget;
   }
 
-  /** Throws `CANCELLED`, `TIMEOUT` or `TOO_MANY_REQUESTS`. */
-  async run<R>(steps: Steps<R>, call: ReadCall): Promise<R> {
+  /** `prepare` returns the number of steps for the next slice. Throws `CANCELLED`, `TIMEOUT` or `TOO_MANY_REQUESTS`. */
+  async run<R>(steps: Steps<R>, call: ReadCall, prepare?: () => Promise<number>): Promise<R> {
     let heldBytes = 0;
     try {
       for (;;) {
+        const given = prepare === undefined ? READ_STEPS_PER_SLICE : await prepare();
         const mustWait = this.#isPaused || this.#waiting.size > 0;
         if (mustWait) await new Promise<void>((resolve) => this.#waiting.add(resolve));
         try {
           if (mustWait) this.#check(call);
-          const result = steps.step(READ_STEPS_PER_SLICE);
-          this.#steps += steps.usedSteps ?? READ_STEPS_PER_SLICE;
+          const result = steps.step(given);
+          this.#steps += steps.usedSteps ?? given;
           if (result !== undefined) return result;
         } finally {
           this.#next();

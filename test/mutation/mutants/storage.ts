@@ -308,22 +308,22 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     "skipped table",
   ),
   {
-    id: "open-block-outlives-a-flush",
-    what: "the block that was read last is used after a flush has rewritten it",
-    edits: [{ in: "StateReader.forgetBlocks", find: "this.#opened = undefined;", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "while their block was open" },
+    id: "leveldb-iterator-during-a-write",
+    what: "a prefetch creates an iterator while a flush is in flight",
+    edits: [{ in: "StateBackend.readAhead", find: "pin?.snapshot ?? ", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "no reader creates an iterator" },
   },
   {
-    id: "leveldb-iterator-during-a-write",
-    what: "a reader creates an iterator while a flush is in flight",
-    edits: [
-      {
-        in: "StateBackend.#pin",
-        find: "if (this.#flushing !== undefined) return this.#flushing.pin.take();",
-        replace: "",
-      },
-    ],
-    probe: { kind: "rule", file: "test/unit/storage/leveldb-readers.test.ts", name: "no reader creates an iterator" },
+    id: "prefetch-outlives-a-flush",
+    what: "a prefetched block is read after a flush has rewritten it",
+    edits: [{ in: "StateReader.forgetBlocks", find: "this.prefetched.clear();", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "have moved .*after.* a prefetch" },
+  },
+  {
+    id: "prefetch-spans-a-flush",
+    what: "a prefetch keeps blocks that a flush has rewritten meanwhile",
+    edits: [{ in: "StateBackend.readAhead", find: "meta === this.#meta", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/storage/value-log.test.ts", name: "have moved .*during.* a prefetch" },
   },
   {
     id: "reclaim-writes-a-record",

@@ -107,7 +107,9 @@ test("no reader creates an iterator while a flush is in flight", async () => {
   writeRevision(state, 4, Uint8Array.of(4));
   const flushed = flush(state);
   const creations = [vi.spyOn(database, "iterate"), vi.spyOn(database, "snapshot")];
+  const prefetched = Promise.all([state.readAhead(1, 0), state.readAhead(4, 0)]);
   const ignore = () => undefined;
   await Promise.all([flushed, state.snapshot().close(), state.scrub(ignore, ignore), state.scan(ignore)]);
+  expect(await prefetched).toEqual([3, 0]);
   for (const creation of creations) expect(creation).not.toHaveBeenCalled();
 });

@@ -475,7 +475,7 @@ describe(`large values (seed ${seed})`, () => {
     await values.close();
   });
 
-  test("are found if they have moved while their block was open", async () => {
+  test.each(["after", "during"])("are found if they have moved %s a prefetch", async (when) => {
     const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
     await createState(disk, "state-1", at(0, 0), [], checksum);
     const opening = vi.spyOn(disk, "openDatabase");
@@ -488,21 +488,28 @@ describe(`large values (seed ${seed})`, () => {
       writeLarge(state, main);
       if (main % 10 === 0) await flush();
     }
-    // Each flush has read its blocks by then, and has not written them yet.
+    const moveValues = async (): Promise<void> => {
+      for (const main of mains) if (main % 10 !== 1) state.dropRevision(main, 0, RECORD_BYTES);
+      do await flush();
+      while (state.wantsFlush);
+    };
     const database: Database = await opening.mock.results[0]!.value;
-    const newWriter = database.writer.bind(database);
-    vi.spyOn(database, "writer").mockImplementation(() => {
-      const writer = newWriter();
-      const write = writer.write.bind(writer);
-      writer.write = (options) => {
-        state.readRevision(1, 0, false);
-        return write(options);
-      };
-      return writer;
-    });
-    for (const main of mains) if (main % 10 !== 1) state.dropRevision(main, 0, RECORD_BYTES);
-    do await flush();
-    while (state.wantsFlush);
+    if (when === "during") {
+      const iterator = database.iterate({});
+      const close = (): Promise<void> => iterator.close().then(moveValues);
+      vi.spyOn(database, "iterate").mockReturnValueOnce({ next: (count) => iterator.next(count), close });
+      expect(await state.readAhead(1, 0)).toBe(10);
+    } else {
+      // Each flush has read its blocks by then, and has not written them yet.
+      const newWriter = database.writer.bind(database);
+      vi.spyOn(database, "writer").mockImplementation(() => {
+        const writer = newWriter();
+        const write = writer.write.bind(writer);
+        writer.write = (options) => state.readAhead(1, 0).then(() => write(options));
+        return writer;
+      });
+      await moveValues();
+    }
     for (const main of mains.filter((each) => each % 10 === 1)) {
       expect(payloadIn(state.readRevision(main, 0, false))).toEqual(payloadOf(main, LARGE_VALUE));
     }
