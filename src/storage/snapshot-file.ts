@@ -183,6 +183,8 @@ export async function* readSnapshotFile(
     },
   });
   let buffered: Uint8Array = EMPTY;
+  /** The memory of `buffered`. It is reused unless the caller gets records, which are views of it. */
+  let space: Uint8Array = EMPTY;
   let bytes = 0;
   let hasMagic = false;
   let head: SnapshotHead | undefined;
@@ -208,7 +210,11 @@ export async function* readSnapshotFile(
   for await (const piece of source) {
     bytes += piece.length;
     // Copy the piece, because the source may reuse its memory.
-    buffered = concatBytes([buffered, piece]);
+    const length = buffered.length + piece.length;
+    if (yieldsRecords || length > space.length) space = new Uint8Array(length + (yieldsRecords ? 0 : CHUNK_BYTES));
+    space.set(buffered);
+    space.set(piece, buffered.length);
+    buffered = space.subarray(0, length);
     if (!hasMagic) {
       const known = Math.min(buffered.length, MAGIC.length);
       if (!equalBytes(buffered.subarray(0, known), MAGIC.subarray(0, known))) {

@@ -4,14 +4,14 @@
  * The last record describes the database itself (state-meta.ts). The last chunk has the length and the checksum of the
  * whole stream.
  */
-import { put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { freeBytes, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { DatabaseSnapshot } from "../platform/disk.ts";
 import { isInValueLog, Unpacker } from "./blocks.ts";
 import { asCorruption, otherFormat, stateCorrupt } from "./corruption.ts";
-import { KeyspaceChecksum, REVISION_KEY_BYTES } from "./keyspace-checksum.ts";
+import { KeyspaceChecksum, REVISION_KEY_BYTES, REVISION_SPACE } from "./keyspace-checksum.ts";
 import { readAhead } from "./read-ahead.ts";
 import { putRevisionKey } from "./revision-list.ts";
 import { corruptRecord, decodeMeta, encodeMeta, META_KEY } from "./state-meta.ts";
@@ -196,12 +196,14 @@ export async function* streamOf(
     for await (const pairs of readAhead(iterator, 256)) {
       for (const [key, stored] of pairs) {
         sendRecord(key, stored);
-        if (unread.length === 0) continue;
         for (const revision of unread.splice(0)) {
           sendRevision(...revision);
           yield* writer.take();
         }
+        if (key[0] === REVISION_SPACE) freeBytes(stored);
       }
+      // The unpacker collects them for an inventory, which a stream does not need.
+      unpacker.blocks.length = 0;
       yield* writer.take();
     }
     writer.end();

@@ -23,7 +23,7 @@ export interface SnapshotReaderOptions {
   readonly acceptsBlocks?: boolean;
   /**
    * Gets each record except the last one, which describes the database itself. The records come in key order. `value`
-   * is `stored` without its checksum. All three are views of the chunks.
+   * is `stored` without its checksum. All three may be views of a chunk.
    */
   readonly onRecord: (key: Uint8Array, stored: Uint8Array, value: Uint8Array) => void;
 }
@@ -55,7 +55,7 @@ export class SnapshotReader {
     this.#longestKey = acceptsBlocks ? BLOCK_KEY_BYTES : REVISION_KEY_BYTES;
   }
 
-  /** Reads the next chunk, and keeps its bytes. Throws `INVALID_REQUEST` if it is corrupt or out of order. */
+  /** Reads the next chunk, and keeps no view of it. Throws `INVALID_REQUEST` if it is corrupt or out of order. */
   chunk(bytes: Uint8Array): void {
     const chunk = decodeChunk(bytes, this.#checksum);
     if (chunk.session !== this.#session)
@@ -76,10 +76,12 @@ export class SnapshotReader {
       // Complete the record that the last chunk has begun on its own, so that the others are not copied.
       const part = this.#held > 0 ? rest.subarray(0, this.#needed - this.#held) : rest;
       rest = rest.subarray(part.length);
-      this.#parts.push(part);
       this.#held += part.length;
-      if (this.#held >= this.#needed) this.#parse();
+      const isComplete = this.#held >= this.#needed;
+      this.#parts.push(isComplete ? part : part.slice());
+      if (isComplete) this.#parse();
     }
+    this.#previousKey = this.#previousKey.slice();
   }
 
   /** Returns the record that describes the database. Throws `INVALID_REQUEST` if the snapshot is not complete. */

@@ -1,6 +1,6 @@
 /** Single files outside data directories, such as snapshots. Also the helpers for fsync and for reading text files. */
 
-import { createReadStream, fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
@@ -62,12 +62,19 @@ export function readText(file: string): string {
   return textOf(readFileSync(file));
 }
 
-/** Throws `DISK_FAILED`. */
+/** A piece is valid only until the caller takes the next one. Throws `DISK_FAILED`. */
 export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array, void, undefined> {
   try {
-    for await (const piece of createReadStream(path, { highWaterMark: READ_BYTES })) {
-      const { buffer, byteOffset, byteLength } = piece as Buffer;
-      yield new Uint8Array(buffer, byteOffset, byteLength);
+    const file = await open(path, "r");
+    try {
+      // The file handles of Yarn Plug'n'Play up to 4.9 read only into a `Buffer`.
+      for (const buffer = Buffer.alloc(READ_BYTES); ; ) {
+        const { bytesRead } = await file.read(buffer, 0, READ_BYTES, null);
+        if (bytesRead === 0) return;
+        yield new Uint8Array(buffer.buffer, buffer.byteOffset, bytesRead);
+      }
+    } finally {
+      await file.close();
     }
   } catch (error) {
     throw fileError(error, "reading", path);

@@ -79,6 +79,7 @@ describe("a snapshot file", () => {
         fc.array(fc.integer({ min: 500, max: 90_000 }), { minLength: 1, maxLength: 5 }),
         async (sizes) => {
           expect(await read(sizes)).toEqual(whole);
+          expect(await inspectSnapshot(inPieces(file, sizes), checksum)).toEqual(whole[1]);
         },
       ),
       { seed, numRuns: 20 },
