@@ -70,7 +70,7 @@ export function* hashKv(
     for (let bytes = 0; done < order.length && budget.left > 0 && bytes < SLICE_BYTES; done++) {
       const at = order[done]!;
       if (isSpare[at] && keepsAny) continue;
-      const kv = store.records.read(mains[at]!, subs[at]!, false);
+      const kv = store.records.peek(mains[at]!, subs[at]!);
       hash.add(mains[at]!, subs[at]!, kv);
       bytes += kv.value.length;
       budget.left -= 1;
@@ -147,7 +147,7 @@ function writeNumber(to: Uint8Array, start: number, tag: number, value: number):
   let at = start;
   let rest = value;
   to[at++] = tag;
-  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) to[at++] = (rest % 0x80) | 0x80;
+  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) to[at++] = (rest & 0x7f) | 0x80;
   to[at++] = rest;
   return at;
 }

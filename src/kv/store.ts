@@ -21,12 +21,14 @@ import { KeyUsage } from "./usage.ts";
 
 /** state-machine/records.ts implements this. */
 export interface RecordStore {
+  /** A deletion has version 0. Throws `STATE_CORRUPT` if there is no such record. */
+  read(main: number, sub: number): Change;
+  /** Like `read`, but it caches nothing, and the key and the value are valid only until the next read. */
+  peek(main: number, sub: number): Change;
   /**
-   * A deletion has version 0. With `fillCache` false, a record from the disk is not cached. Throws `STATE_CORRUPT` if there is
-   * no such record.
+   * Like `read`, but only for puts. The record is decoded only when its content is needed. With `fillCache` false, a record from
+   * the disk is not cached.
    */
-  read(main: number, sub: number, fillCache?: boolean): Change;
-  /** Like `read`, but only for puts. The record is decoded only when its content is needed. */
   pack(main: number, sub: number, fillCache?: boolean): PackedKeyValue;
   /** Like `read`, but only for puts, and the value is empty. The caller may keep and change the key. */
   readWithoutValue(main: number, sub: number): KeyValue;

@@ -26,6 +26,8 @@ export interface RangeOptions {
   readonly reverse?: boolean;
   /** A hint that the caller reads all records from `gte` on. Not with `lt` or `reverse`. */
   readonly isScan?: boolean;
+  /** A hint of how many bytes one `next` should return. Each call has to wake another thread. */
+  readonly batchBytes?: number;
 }
 
 export interface DatabaseIterator {
@@ -39,7 +41,7 @@ export interface DatabaseIterator {
 }
 
 export interface DatabaseSnapshot {
-  iterate(range: Pick<RangeOptions, "gte" | "isScan">): DatabaseIterator;
+  iterate(range: Pick<RangeOptions, "gte" | "isScan" | "batchBytes">): DatabaseIterator;
   close(): Promise<void>;
 }
 

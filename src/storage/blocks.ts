@@ -200,7 +200,7 @@ export function forEachSlot(stored: Uint8Array, visit: (slot: number, from: numb
 
 function endOf(stored: Uint8Array, from: number): number {
   const length = get32(stored, from);
-  return from + RECORD_CRC_BYTES + (length === REMOVED ? 0 : length % IN_VALUE_LOG);
+  return from + RECORD_CRC_BYTES + (length === REMOVED ? 0 : length & ~IN_VALUE_LOG);
 }
 
 /** Returns one revision's record from a stored block. It begins with its length, and not with a checksum. */

@@ -1,5 +1,5 @@
 /** Reads single records from a state database and its value log, and verifies their checksums. */
-import { toByteString } from "../base/bytes.ts";
+import { freeBytes, toByteString } from "../base/bytes.ts";
 import type { StoreError } from "../base/errors.ts";
 import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -56,9 +56,10 @@ export class StateReader {
     return stored;
   }
 
-  /** Whether the block that was read last has this revision. */
-  hasOpened(main: number, sub: number): boolean {
-    return this.#opened !== undefined && this.#opened.block.slotOf(main, sub) >= 0;
+  /** The block that was read last, if it has this revision. */
+  openedWith(main: number, sub: number): Block | undefined {
+    const block = this.#opened?.block;
+    return block !== undefined && block.slotOf(main, sub) >= 0 ? block : undefined;
   }
 
   /** The record of a revision, as a view of its block. The view is valid only until the next call. */
@@ -67,7 +68,8 @@ export class StateReader {
     if (this.#opened?.block !== block) {
       const stored = this.stored(block.putKey(this.#blockKey));
       if (stored === undefined) return undefined;
-      if (this.#opened !== undefined) free(this.#opened.stored);
+      // LevelDB's binding cannot reuse a buffer, and a range of scattered keys reads a block for each key.
+      if (this.#opened !== undefined) freeBytes(this.#opened.stored);
       this.#opened = { block, stored };
     }
     return recordIn(this.#opened.stored, slot);
@@ -90,12 +92,4 @@ export class StateReader {
   corruptRevision(main: number, sub: number): StoreError {
     return corruptRecord(this.path, revisionKey(main, sub));
   }
-}
-
-/**
- * Frees a block at once. LevelDB's binding cannot reuse a buffer, and a range of scattered keys reads a block for each key.
- * To collect these buffers later would double its CPU time. Node.js 20 has no `transfer`, and leaves them to the collector.
- */
-function free({ buffer, length }: Uint8Array): void {
-  if (length === buffer.byteLength) (buffer as { transfer?: (length: number) => unknown }).transfer?.(0);
 }

@@ -27,6 +27,9 @@ class MemoryRecords implements RecordStore {
     if (record === undefined) throw new Error(`record ${main}.${sub} is gone`);
     return record.kv;
   }
+  peek(main: number, sub: number): KeyValue {
+    return this.read(main, sub);
+  }
   pack(main: number, sub: number): PackedKeyValue {
     const kv = this.read(main, sub);
     return { length: lengthOf(kv), write: () => {}, unpack: () => kv };

@@ -166,6 +166,7 @@ describe("blocks of revisions", () => {
     expect(inventory.blocks.all.length).toBeGreaterThan(2);
     const state = await StateBackend.open({ disk, stateNumber: 1, checksum, inventory });
     const read = mains.map((main) => state.readRevision(main, 0, fillCache));
+    for (const main of mains) expect(payloadIn(state.peekRevision(main, 0))).toEqual(payloadOf(main));
     expect(read.map(payloadIn)).toEqual(mains.map(payloadOf));
     await state.close();
   });

@@ -66,7 +66,7 @@ class NodeIterator implements LevelIterator {
   #shortage: StoreError | undefined;
   #closed: Promise<void> | undefined;
 
-  constructor(store: LevelStore, path: string, { gte, lt, reverse }: RangeOptions) {
+  constructor(store: LevelStore, path: string, { gte, lt, reverse, batchBytes = READ_AHEAD_BYTES }: RangeOptions) {
     this.#path = path;
     this.#lastKey = reverse === true ? EMPTY : LAST_KEY;
     const options = {
@@ -74,7 +74,7 @@ class NodeIterator implements LevelIterator {
       ...(gte === undefined ? {} : { gte }),
       ...(lt === undefined ? {} : { lt }),
       reverse: reverse === true,
-      highWaterMarkBytes: READ_AHEAD_BYTES,
+      highWaterMarkBytes: batchBytes,
       fillCache: false,
     };
     try {
