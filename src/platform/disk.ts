@@ -26,7 +26,7 @@ export interface RangeOptions {
   readonly reverse?: boolean;
   /** A hint that the caller reads all records from `gte` on. Not with `lt` or `reverse`. */
   readonly isScan?: boolean;
-  /** A hint of how many bytes one `next` should return. Each call has to wake another thread. */
+  /** A hint of how many bytes one `next` should return. Each call has to wake another thread. A snapshot may ignore it. */
   readonly batchBytes?: number;
 }
 

@@ -20,7 +20,7 @@ export async function nextPairs(iterator: DatabaseIterator, count: number, bytes
   for (let left = bytes; left > 0 && all.length < count; ) {
     const pairs = await iterator.next(count - all.length);
     if (pairs.length === 0) break;
-    for (const [, value] of pairs) left -= value.length;
+    for (const [key, value] of pairs) left -= key.length + value.length;
     all.push(...pairs);
   }
   return all;

@@ -1,10 +1,11 @@
 /** Single files outside data directories, such as snapshots. Also the helpers for fsync and for reading text files. */
 
-import { fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { createReadStream, fsync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
+import { freeBytes } from "../../base/bytes.ts";
 import { badConfig, isError, StoreError } from "../../base/errors.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
 
@@ -65,16 +66,10 @@ export function readText(file: string): string {
 /** A piece is valid only until the caller takes the next one. Throws `DISK_FAILED`. */
 export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array, void, undefined> {
   try {
-    const file = await open(path, "r");
-    try {
-      // The file handles of Yarn Plug'n'Play up to 4.9 read only into a `Buffer`.
-      for (const buffer = Buffer.alloc(READ_BYTES); ; ) {
-        const { bytesRead } = await file.read(buffer, 0, READ_BYTES, null);
-        if (bytesRead === 0) return;
-        yield new Uint8Array(buffer.buffer, buffer.byteOffset, bytesRead);
-      }
-    } finally {
-      await file.close();
+    for await (const piece of createReadStream(path, { highWaterMark: READ_BYTES })) {
+      const { buffer, byteOffset, byteLength } = piece as Buffer;
+      yield new Uint8Array(buffer, byteOffset, byteLength);
+      freeBytes(piece);
     }
   } catch (error) {
     throw fileError(error, "reading", path);
