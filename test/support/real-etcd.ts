@@ -4,7 +4,7 @@ import { delimiter, join } from "node:path";
 import { buildEtcd, Unreachable } from "./etcd-programs.ts";
 
 /**
- * `ETCD_BIN`, or the first etcd in PATH that is 3.5 or newer. With `QUORATE_BUILD_ETCD=1`, Go builds etcd 3.7.4, which
+ * `ETCD_BIN`, or the first etcd in PATH that is 3.5 or newer. With `QUORATE_BUILD_ETCD=1`, Go builds etcd 3.7.5, which
  * takes minutes the first time on two cores. Without Go's registry it falls back to the former. `undefined` if there is
  * none.
  */
