@@ -1,7 +1,6 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { delimiter, resolve } from "node:path";
 import { defineConfig } from "vitest/config";
-import { SHORT_RUN } from "./scripts/v8-flags.ts";
 import { budget } from "./test/support/budget.ts";
 
 /** The tests in these folders are slow, also without the tag. */
@@ -51,7 +50,6 @@ export default defineConfig({
     pool: "forks",
     // Many tests wait most of their time for elections, processes and disks, so even two cores need four workers.
     maxWorkers: 4,
-    execArgv: [...SHORT_RUN],
     // These bounds only end a hang. A busy machine must not reach them, even with the budgets of the night.
     testTimeout: budget(120_000, 1_200_000),
     hookTimeout: 120_000,

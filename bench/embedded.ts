@@ -110,7 +110,7 @@ async function measure(what: string, inFlight: number, get: (key: string) => Pro
   const keys = Array.from({ length: KEYS }, (_, i) => keyOf(i));
   const loop = async (first: number, until: number): Promise<number> => {
     let ops = 0;
-    for (let at = first; performance.now() < until; ) {
+    for (let at = first; performance.now() < until;) {
       for (let i = 0; i < STRIDE; i++, at = (at + 7_919) % KEYS) {
         const { kvs } = await get(keys[at]!);
         if (kvs.length !== 1) throw new Error(`${keys[at]} was not found`);

@@ -32,7 +32,7 @@ const IDLE_SECONDS = 0.06;
 /** Returns the CPU time until the replica is idle, such as that of a scrub or an upload. */
 async function untilIdle({ pid }: Pod): Promise<number> {
   const first = cpuSeconds(pid);
-  for (let before = first; ; ) {
+  for (let before = first; ;) {
     await sleep(2_000);
     const now = cpuSeconds(pid);
     if (now - before < IDLE_SECONDS) return now - first;

@@ -1,5 +1,5 @@
 # docker build -f deploy/Dockerfile -t quorate .
-FROM node:22-bookworm-slim AS build
+FROM node:26-bookworm-slim AS build
 WORKDIR /quorate
 COPY package.json package-lock.json ./
 RUN npm ci --ignore-scripts
@@ -7,7 +7,7 @@ COPY . .
 # TypeScript would stay otherwise, because it is an optional peer of valibot.
 RUN npm run build && npm prune --omit=dev --omit=optional --ignore-scripts
 
-FROM node:22-bookworm-slim
+FROM node:26-bookworm-slim
 ENV NODE_ENV=production
 # Saves 30 to 40 MB (docs/reference/performance.md#settings-that-save-memory).
 ENV MALLOC_ARENA_MAX=2

@@ -25,5 +25,5 @@ if (process.send === undefined) {
       .then(op.put("example/initialized", String(process.pid)))
       .commit();
   });
-  process.disconnect();
+  process.disconnect?.();
 }

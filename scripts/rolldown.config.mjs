@@ -15,9 +15,10 @@ const ENTRIES = {
   "cjs/thread-worker.js": at("src/embed/thread-worker.ts"),
 };
 
+const [OLDEST_NODE] = /\d+/.exec(engines.node);
 /** Each entry point begins with this, so that an old Node.js reports its version, and not some function that it lacks. */
-const CHECK_OF_NODE = `if (typeof require("zlib").crc32 !== "function") {
-  throw new Error("quorate needs Node.js ${engines.node.replace("||", "or")}, and this is " + process.version);
+const CHECK_OF_NODE = `if (parseInt(process.versions.node, 10) < ${OLDEST_NODE}) {
+  throw new Error("quorate needs Node.js ${OLDEST_NODE} or newer, and this is " + process.version);
 }`;
 
 /** An application's bundler may make an ES module of our CommonJS, which has no `__filename`. */
@@ -27,13 +28,14 @@ const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string
  * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. The
  * `devDependencies` are bundled: libraries that cannot be required, and msgpackr, whose extensions are global.
  * Users get a fix of a bundled library only with our next release. So no such library may parse untrusted input:
- * msgpackr only encodes, and @peculiar/x509 reads only the operator's own CA.
+ * msgpackr only encodes, and the others read only the operator's own CA and commands.
  */
 export const forNode = (commit) => ({
   input: ENTRIES,
   platform: "node",
   external: Object.keys(dependencies).map((name) => new RegExp(`^${name}(/|$)`)),
-  transform: { target: "es2022", define: { COMMIT: JSON.stringify(commit), "import.meta.url": OWN_URL } },
+  // Applications' bundlers and test runners parse this code, and not all of them know `using`.
+  transform: { target: "es2025", define: { COMMIT: JSON.stringify(commit), "import.meta.url": OWN_URL } },
   output: {
     format: "cjs",
     strict: true,
@@ -65,7 +67,7 @@ const forBrowsers = (input, output) => ({
   input: at(input),
   platform: "browser",
   resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts") } },
-  transform: { target: "es2022" },
+  transform: { target: "es2025" },
   output: { minify: true, comments: false, ...output },
 });
 

@@ -41,7 +41,7 @@ async function bundle(program, file) {
   };
   const { outputFiles } = await build({
     entryPoints: [program],
-    ...{ bundle: true, write: false, platform: "node", format: "esm", target: "node20", packages: "external" },
+    ...{ bundle: true, write: false, platform: "node", format: "esm", target: "node26", packages: "external" },
     banner: {
       js: 'import * as nodeModule from "node:module"; const require = nodeModule.createRequire(import.meta.url);',
     },

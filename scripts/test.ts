@@ -14,7 +14,6 @@ import { fileURLToPath } from "node:url";
 import { stripVTControlCharacters } from "node:util";
 import { SKIPPED } from "./arguments.ts";
 import { RUN_TS } from "./run-ts-flags.ts";
-import { SHORT_RUN } from "./v8-flags.ts";
 
 /** The part of vitest's JSON report that is counted. */
 interface Report {
@@ -75,7 +74,7 @@ function withReason(title: string, message: string = ""): string {
 /** Not synchronous, because a check that runs beside it would block once its pipe is full. */
 async function node(title: string, args: readonly string[]): Promise<number | null> {
   console.log(`\n== ${title}`);
-  const [code] = await once(spawn(process.execPath, [...SHORT_RUN, ...args], { cwd: root, stdio: "inherit" }), "close");
+  const [code] = await once(spawn(process.execPath, args, { cwd: root, stdio: "inherit" }), "close");
   return code;
 }
 
@@ -188,13 +187,9 @@ if (!isRest) {
 if (isAll) {
   // In parallel, because each uses only one core.
   const checks = [
-    startCheck("unused files, exports and dependencies", [
-      ...SHORT_RUN,
-      "node_modules/knip/bin/knip.js",
-      "--no-progress",
-    ]),
-    startCheck("documentation site", [...SHORT_RUN, "node_modules/typedoc/bin/typedoc"]),
-    startCheck("API reports", [...SHORT_RUN, "--import", "tsx", "scripts/api-report.ts", "--check"]),
+    startCheck("unused files, exports and dependencies", ["node_modules/knip/bin/knip.js", "--no-progress"]),
+    startCheck("documentation site", ["node_modules/typedoc/bin/typedoc"]),
+    startCheck("API reports", ["--import", "tsx", "scripts/api-report.ts", "--check"]),
   ];
   for (const finish of checks) await finish();
 }

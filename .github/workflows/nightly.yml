@@ -9,7 +9,7 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-latest
-    container: node:20-bookworm # .ci/run installs packages of Debian
+    container: node:26-bookworm # .ci/run installs packages of Debian
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4

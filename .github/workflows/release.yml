@@ -18,7 +18,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 24 # has npm 11.5.1 or newer, which trusted publishing needs
+          node-version: 26
       - run: npm ci
       - run: |
           if [ "$(git tag --list 'v*')" = "$GITHUB_REF_NAME" ]; then

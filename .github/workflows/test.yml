@@ -17,7 +17,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-latest, macos-latest, windows-latest]
-        node: [20, 24, 26]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
@@ -26,7 +25,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: ${{ matrix.node }}
+          node-version: 26
           cache: npm
       - run: npm ci
       - run: npm run test:smoke
@@ -37,7 +36,7 @@ jobs:
         run: npx vitest run test/unit/conformance test/unit/kv test/unit/state-machine test/unit/raft
   all:
     runs-on: ubuntu-latest
-    container: node:20-bookworm # .ci/run installs packages of Debian
+    container: node:26-bookworm # .ci/run installs packages of Debian
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

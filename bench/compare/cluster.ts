@@ -207,8 +207,7 @@ export async function post<T>(url: string, body: unknown): Promise<T> {
 
 /**
  * This process's environment, without the variables that would change a contender's settings. With
- * `NODE_EXTRA_CA_CERTS`, Node.js 20 reads certificates at each start, which takes twice as long as the rest of its
- * start.
+ * `NODE_EXTRA_CA_CERTS`, Node.js reads certificates at each start, which is slow.
  */
 export function cleanEnvironment(): NodeJS.ProcessEnv {
   const changes = /^(QUORATE_|ETCD_|NODE_OPTIONS|NODE_EXTRA_CA_CERTS|VITEST)/;

@@ -52,7 +52,7 @@ async function medianMs({ contender, cluster }: Running, call: Call, { warmup, s
   await using client = await library.connect({ endpoints: [endpoint] });
   const repeat = async (forSeconds: number): Promise<number[]> => {
     const latencies: number[] = [];
-    for (const end = performance.now() + forSeconds * 1_000; performance.now() < end; ) {
+    for (const end = performance.now() + forSeconds * 1_000; performance.now() < end;) {
       const begun = performance.now();
       await call(client, library);
       latencies.push(performance.now() - begun);

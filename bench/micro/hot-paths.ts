@@ -135,7 +135,7 @@ function group(): (batch: number) => void {
       ),
   );
   const settle = (): void => {
-    for (let busy = true; busy; ) {
+    for (let busy = true; busy;) {
       busy = false;
       for (const [i, core] of cores.entries()) {
         for (let ready = core.takeReady(); ready !== undefined; ready = core.takeReady()) {

@@ -58,8 +58,8 @@ const commands = {
     ),
   /** Computes for 100 ms, and is idle for 25 ms. */
   async busy({ ms }) {
-    for (const end = performance.now() + ms; performance.now() < end; ) {
-      for (const until = performance.now() + 100; performance.now() < until; );
+    for (const end = performance.now() + ms; performance.now() < end;) {
+      for (const until = performance.now() + 100; performance.now() < until;);
       await new Promise((resolve) => setTimeout(resolve, 25));
     }
   },
@@ -69,7 +69,7 @@ const commands = {
    */
   async latencies({ ms }) {
     const puts = [];
-    for (const end = performance.now() + ms; performance.now() < end; ) {
+    for (const end = performance.now() + ms; performance.now() < end;) {
       const start = performance.now();
       puts.push(client.put(`key/${puts.length}`, value).then(() => performance.now() - start));
       await new Promise((resolve) => setTimeout(resolve, 10));
@@ -83,7 +83,7 @@ const commands = {
       lock: () => withLock(client, `locks/${process.pid}`, async () => {}),
     };
     const latencies = { put: [], lock: [], failures: 0 };
-    for (const from = performance.now() + fromMs; performance.now() < from + ms; ) {
+    for (const from = performance.now() + fromMs; performance.now() < from + ms;) {
       for (const [name, call] of Object.entries(calls)) {
         const start = performance.now();
         await call().catch(() => (latencies.failures += Number(start >= from)));
@@ -131,7 +131,7 @@ const commands = {
   /** One put after each pause. Returns their revisions, and when they were acknowledged. */
   async trickle({ ms, pauseMs }) {
     const writes = [];
-    for (const end = performance.now() + ms; performance.now() < end; ) {
+    for (const end = performance.now() + ms; performance.now() < end;) {
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
       const { revision } = (await client.put("key/0", value)).header;
       writes.push({ revision, time: performance.now() });

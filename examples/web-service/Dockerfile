@@ -1,5 +1,5 @@
 # Copy this file into your project, beside package.json and server.mjs. Then: docker build -t web-service .
-FROM node:22-bookworm-slim
+FROM node:26-bookworm-slim
 ENV NODE_ENV=production MALLOC_ARENA_MAX=2
 # Volumes take their owner from these directories.
 RUN install -d -o node -g node /data /backups

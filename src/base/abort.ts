@@ -93,8 +93,8 @@ export function unlessAborted<T>(promise: Promise<T>, signal: Abortable, reason:
 }
 
 /**
- * Runs `call` with a signal that aborts when `a` or `b` does. Not `AbortSignal.any`: in Node.js 20, a long-lived signal
- * would leak a record for each call.
+ * Runs `call` with a signal that aborts when `a` or `b` does. Not `AbortSignal.any`, which rejects a signal of another
+ * implementation, such as that of jsdom.
  */
 export function withEitherSignal<T>(
   a: AbortSignal | undefined,

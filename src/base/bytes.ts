@@ -92,10 +92,10 @@ export function unshared(bytes: Uint8Array): Uint8Array {
 
 /**
  * Frees bytes that have a buffer of their own. All views of it are empty afterwards. V8 runs a major GC after every few
- * megabytes of buffers that it has to collect itself. Node.js 20 has no `transfer`, and leaves them to the collector.
+ * megabytes of buffers that it has to collect itself.
  */
 export function freeBytes({ buffer, length }: Uint8Array): void {
-  if (length > 0 && length === buffer.byteLength) (buffer as { transfer?: (length: number) => unknown }).transfer?.(0);
+  if (length > 0 && length === buffer.byteLength) (buffer as ArrayBuffer).transfer(0);
 }
 
 /** Compares unsigned bytes lexicographically: etcd's key order. */

@@ -19,7 +19,7 @@ export class HalfSipHash {
     const whole = length & ~3;
     let last = length << 24;
     for (let at = whole; at < length; at++) last |= bytes[at]! << (8 * (at - whole));
-    // Without `| 0`, the hash takes half as long again on Node.js 24.
+    // Without `| 0`, the hash takes half as long again.
     let v0 = this.#k0 | 0;
     let v1 = this.#k1 | 0;
     let v2 = v0 ^ 0x6c79_6765;

@@ -1,18 +1,13 @@
 #!/usr/bin/env node
 /** The entry point of the `quorate` command. */
 import { lstatSync, mkdirSync } from "node:fs";
-import nodeModule from "node:module";
+import { enableCompileCache } from "node:module";
 import { tmpdir } from "node:os";
 
 const OTHERS_MAY_WRITE = 0o022;
 
-/**
- * Lets Node.js 22 and newer reuse the code that V8 compiled at an earlier start
- * (docs/internals/design/code.md#package).
- */
+/** Lets Node.js reuse the code that V8 compiled at an earlier start (docs/internals/design/code.md#package). */
 function useCompileCache(): void {
-  const { enableCompileCache } = nodeModule as { enableCompileCache?: (directory: string) => unknown };
-  if (enableCompileCache === undefined) return;
   try {
     // Windows has no user ids, but each user has a temporary directory of their own.
     const uid = process.geteuid?.();
@@ -23,7 +18,7 @@ function useCompileCache(): void {
     const isPrivate = uid === undefined || (stats.uid === uid && (stats.mode & OTHERS_MAY_WRITE) === 0);
     if (stats.isDirectory() && isPrivate) enableCompileCache(directory);
   } catch {
-    // For example, the file system is read-only. Without a cache, the start only takes longer.
+    // For example, the file system is read-only, or Deno lacks the function. Without a cache, the start only takes longer.
   }
 }
 

@@ -7,7 +7,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { join } from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import crossSpawn from "cross-spawn";
+import { spawn as crossSpawn } from "cross-spawn";
 import { messageOf } from "../base/errors.ts";
 import { isWindows } from "../platform/node/windows.ts";
 import { oncePerInterrupt } from "./signals.ts";

@@ -1,6 +1,5 @@
 import { type Abortable, Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { type Status, StoreError, throwForCaller } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -234,7 +233,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
    */
   readonly ended: Promise<unknown>;
   readonly #host: LeaseHost;
-  readonly #ended = deferred<unknown>();
+  readonly #ended = Promise.withResolvers<unknown>();
   /** Aborts when the renewals stop. The reason is that of `ended`. */
   readonly #stop = new Cancellation();
   readonly #unsubscribeClient: (() => void) | undefined;
@@ -247,7 +246,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
   #timer: Timer | undefined;
   /** The latest response, until `next()` returns it. */
   #latest: LeaseKeepAliveResponse | undefined;
-  readonly #readers: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>[] = [];
+  readonly #readers: PromiseWithResolvers<IteratorResult<LeaseKeepAliveResponse, undefined>>[] = [];
   #reported = false;
 
   /** @internal */
@@ -285,7 +284,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
 
   /** Waits for the next renewal. */
   next(): Promise<IteratorResult<LeaseKeepAliveResponse, undefined>> {
-    const reader = deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>();
+    const reader = Promise.withResolvers<IteratorResult<LeaseKeepAliveResponse, undefined>>();
     const value = this.#latest;
     this.#latest = undefined;
     if (value !== undefined) reader.resolve({ done: false, value });
@@ -318,7 +317,7 @@ export class KeepAlive implements AsyncIterableIterator<LeaseKeepAliveResponse>,
   }
 
   /** The first `next()` after the renewals stop rejects with the error. Later calls return `done`. */
-  #notifyEnd(reader: Deferred<IteratorResult<LeaseKeepAliveResponse, undefined>>): void {
+  #notifyEnd(reader: PromiseWithResolvers<IteratorResult<LeaseKeepAliveResponse, undefined>>): void {
     const { reason } = this.#stop;
     if (this.#reported || reason === undefined) {
       reader.resolve({ done: true, value: undefined });

@@ -1,5 +1,4 @@
 /** The route of one client of a node. The node's router (router.ts) says whether the member in this process can serve. */
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 import type { Random } from "../platform/random.ts";
@@ -60,7 +59,7 @@ export class NodeRoute implements Route {
   #local: { readonly member: ChannelSource; readonly channel: RetirableChannel } | undefined;
   /** Created when a call first has to leave the process. */
   #remote: Endpoints | undefined;
-  #connecting: Deferred<Channel> | undefined;
+  #connecting: PromiseWithResolvers<Channel> | undefined;
   #search: Timer | undefined;
   #isClosed = false;
 
@@ -106,7 +105,7 @@ export class NodeRoute implements Route {
     }
     if (this.#connecting === undefined) {
       // `update` resolves this earlier if the member in this process becomes a voter.
-      const connecting = deferred<Channel>();
+      const connecting = Promise.withResolvers<Channel>();
       this.#connecting = connecting;
       this.#connectRemote()
         .finally(() => {

@@ -4,7 +4,6 @@
  * would wait a whole TTL for its own locks. But a session with a job is never revoked before that job is over. A job is
  * a function that runs under a lock, or a lock that the application holds until it releases it.
  */
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -50,7 +49,7 @@ export class OpenSessions {
   readonly #jobs = new LinkedList<Job>();
   readonly #writeCallbacks = new LinkedList<() => void>();
   /** Set while `close` waits for jobs. */
-  #jobsOver: Deferred<void> | undefined;
+  #jobsOver: PromiseWithResolvers<void> | undefined;
   #closing: Promise<unknown> | undefined;
   readonly #cleanups = new Set<Promise<unknown>>();
 
@@ -144,7 +143,7 @@ export class OpenSessions {
     if (!isFirst) return this.#closing;
     const open = this.#takeOpen();
     // Abort listeners may call this method reentrantly, so create the promise first.
-    const revoked = deferred<unknown>();
+    const revoked = Promise.withResolvers<unknown>();
     if (this.hasJobs || (revokes && open.length > 0))
       this.#closing = Promise.all([revoked.promise, this.#jobsOver?.promise]);
     for (const session of open) session.abort();
@@ -159,7 +158,7 @@ export class OpenSessions {
       const warn = (): void => this.#warnOfJobs("close() is waiting for the function that holds");
       timers.push(this.#clock.after(JOB_WAIT_MS_MIN, warn));
     }
-    this.#jobsOver ??= deferred();
+    this.#jobsOver ??= Promise.withResolvers();
     void this.#jobsOver.promise.then(() => {
       for (const timer of timers) timer.cancel();
     });

@@ -1,5 +1,4 @@
 import { unlessAborted } from "../base/abort.ts";
-import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { createSha256 } from "../base/sha256.ts";
@@ -48,7 +47,7 @@ export interface SnapshotHost {
  */
 export class SnapshotStream implements AsyncIterableIterator<Uint8Array>, AsyncDisposable {
   readonly #host: SnapshotHost;
-  readonly #opened = deferred<SnapshotInfo>();
+  readonly #opened = Promise.withResolvers<SnapshotInfo>();
   readonly #digest = createSha256();
   /** Aborts a pending `next()`. */
   readonly #closing = new AbortController();

@@ -21,8 +21,7 @@ export interface StandardSchemaV1<Input = unknown, Output = Input> {
 }
 
 export type StandardResult<Output> =
-  | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly StandardIssue[] };
+  { readonly value: Output; readonly issues?: undefined } | { readonly issues: readonly StandardIssue[] };
 
 export interface StandardIssue {
   readonly message: string;
@@ -47,8 +46,7 @@ interface ValidatedKey {
 
 /** A valid value, or the error (`INVALID_VALUE`) with the issues that the schema found. */
 export type Validated<T> =
-  | { readonly value: T }
-  | { readonly error: StoreError; readonly issues: readonly StandardIssue[] };
+  { readonly value: T } | { readonly error: StoreError; readonly issues: readonly StandardIssue[] };
 
 /**
  * Returns a function that parses and validates key-values. `parse` turns a key-value into the validator's input. Throws

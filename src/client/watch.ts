@@ -3,7 +3,6 @@
 import { onceAborted } from "../base/abort.ts";
 import { exponentialBackoff } from "../base/backoff.ts";
 import { compareBytes, equalBytes, unshared } from "../base/bytes.ts";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { type Revision, revision } from "../base/ids.ts";
 import { count, type Fields, flag, object, type Schema, signal } from "../base/validate.ts";
@@ -153,12 +152,12 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
   readonly #requireLeader: boolean;
   /** Removes the abort listener. */
   readonly #unsubscribe: () => void;
-  readonly #opened: Deferred<ResponseHeader> = deferred();
+  readonly #opened: PromiseWithResolvers<ResponseHeader> = Promise.withResolvers();
   #queue: Queued[] = [];
   /** Undefined without a budget, and once the watch has ended. */
   #account: UnreadAccount | undefined;
   #windowBytes = WATCH_WINDOW_BYTES;
-  #reading: Deferred<IteratorResult<WatchResponse, undefined>> | undefined;
+  #reading: PromiseWithResolvers<IteratorResult<WatchResponse, undefined>> | undefined;
   readonly #slice: TimeSlice;
   /** True while a `next()` waits for the next time slice. */
   #isYielding = false;
@@ -276,7 +275,7 @@ export class Watch implements AsyncIterableIterator<WatchResponse>, AsyncDisposa
     if (this.#end !== undefined) return this.#result(this.#end.error);
     if (this.#mustReopen) this.#reopen();
     if (this.#fragments.length > 0) this.#account?.awaited();
-    this.#reading = deferred();
+    this.#reading = Promise.withResolvers();
     return this.#reading.promise.catch(throwForCaller);
   }
 

@@ -1,7 +1,6 @@
 /** What `Mutex` and `Election` share: an object that acquires and releases one key on the caller's session, again and again. */
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { EMPTY, toByteString } from "../base/bytes.ts";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { bytesOf } from "../client/kv.ts";
@@ -43,7 +42,7 @@ interface Entering {
   readonly context: ClientCallContext;
   readonly waiter: SharedLeaseWaiter;
   /** Resolves when the call completes. */
-  readonly ended: Deferred<void>;
+  readonly ended: PromiseWithResolvers<void>;
   /** Set once the call's key is in the queue. */
   isInQueue?: true;
   /** Set if `leave` has cancelled the call. */
@@ -228,7 +227,7 @@ export class Contender {
     }
     this.#occupy();
     const waiter = this.#newWaiter(value, waits);
-    const entering: Entering = { context, waiter, ended: deferred() };
+    const entering: Entering = { context, waiter, ended: Promise.withResolvers() };
     this.#entering = entering;
     try {
       const outcome = await waiter.acquire(context);
@@ -273,7 +272,7 @@ export class Contender {
     using context = new ClientCallContext(client, { ...options, timeoutMs, what: () => `leaving ${this.#text}` });
     context.throwIfEnded();
     const wasDeleted = this.#holder?.isDeleted === true;
-    const done = deferred<void>();
+    const done = Promise.withResolvers<void>();
     this.#left = { holder: this.#holder, done: done.promise };
     // Another process takes over as soon as the key is deleted, so the signal aborts before that.
     this.#holder?.end(() => this.#notHeld());

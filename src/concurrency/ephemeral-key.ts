@@ -2,7 +2,6 @@
 
 import { onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
@@ -20,7 +19,7 @@ import { Session } from "./session.ts";
 /** One call of `set`. */
 interface Change {
   readonly value: Uint8Array;
-  readonly written: Deferred<void>;
+  readonly written: PromiseWithResolvers<void>;
   /** True once the caller has stopped waiting. */
   isAbandoned: boolean;
   /** True once an attempt may have been applied. No later error may then say "rejected". */
@@ -74,7 +73,7 @@ export class EphemeralKey implements AsyncDisposable {
   async set(value: string | Uint8Array, options: RequestOptions = {}): Promise<void> {
     check(CALL_OPTIONS, options);
     const bytes = unshared(bytesOf(value, "value"));
-    const change: Change = { value: bytes, written: deferred(), isAbandoned: false, isUncertain: false };
+    const change: Change = { value: bytes, written: Promise.withResolvers(), isAbandoned: false, isUncertain: false };
     const { signal, timeoutMs = this.#client.host.timeoutMs } = options;
     const what = (): string => `the change of ${this.#text}`;
     using context = new ClientCallContext(this.#client, { signal, timeoutMs, what });

@@ -3,7 +3,6 @@
  * one key run their functions n²/2 times. It is only an optimization: the compares of the commit keep a transaction
  * correct.
  */
-import { deferred } from "../base/deferred.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 
 /**
@@ -28,7 +27,7 @@ export class KeyMutex implements Disposable {
     const tails: Tails = tailsOf.get(clock) ?? new Map();
     tailsOf.set(clock, tails);
     const before = new Set(keys.flatMap((key) => tails.get(key) ?? []));
-    const over = deferred<boolean>();
+    const over = Promise.withResolvers<boolean>();
     for (const key of keys) tails.set(key, over.promise);
     this.#clock = clock;
     this.#leave = (hasExpired) => {

@@ -42,7 +42,7 @@ async function revokeAll(client: ClientView, leases: Map<LeaseId, number>): Prom
     leases.delete(lease);
     return true;
   };
-  for (let isAvailable = false; leases.size > 0; ) {
+  for (let isAvailable = false; leases.size > 0;) {
     if (!isAvailable) await pause(clock, PAUSE_MS);
     if (isAvailable || (await dialOrBackOff(client))) {
       const batch: readonly LeaseId[] = [...leases.keys()].slice(0, isAvailable ? BATCH : 1);

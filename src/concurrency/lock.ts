@@ -1,6 +1,5 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { unshared } from "../base/bytes.ts";
-import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -152,7 +151,6 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
     this.#hasNameArray = hasNameArray;
     this.session = held.session;
     this.token = held.token;
-    // Not `AbortSignal.any`: in Node.js 20, a long-lived `signal` would leak a record for each lock.
     const unsubscribe = onceAborted(signal, () => this.#stopWork.abort(() => signal?.reason));
     onceAborted(held.ended, () => {
       unsubscribe();
@@ -255,7 +253,7 @@ export class SharedLockHandle<Condition = Compare> implements AsyncDisposable {
     // This may abort the signal, whose listeners may release the lock. So it comes first.
     const { isHeld, ended } = this.#holder;
     if (this.#isGivenUp) throw malformedRequest("commitAndRelease needs a lock that is not released yet");
-    const outcome = deferred<CommitOutcome>();
+    const outcome = Promise.withResolvers<CommitOutcome>();
     this.#holder.delayRelease(outcome.promise);
     const releasing = this.release();
     try {

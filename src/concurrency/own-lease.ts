@@ -66,7 +66,7 @@ export async function acquireOnOwnLease(
   warnOfLongTtl(client, request.ttl);
   let seen: QueuesRead | undefined;
   let deadlockTimeoutMs = DEADLOCK_TIMEOUT_MS;
-  for (let failures = 0, yields = 0; ; ) {
+  for (let failures = 0, yields = 0; ;) {
     if (sessions.isClosing) return await rejectYielding(clock, closing());
     if (closed.aborted) return await rejectYielding(clock, closed.reason);
     const waiter = new OwnLeaseWaiter(client, request, { seen, deadlockTimeoutMs });

@@ -1,6 +1,5 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { toHex } from "../base/bytes.ts";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
@@ -101,7 +100,7 @@ export class Session implements AsyncDisposable {
   #hasJob = false;
   #stopping: Cancellation | undefined;
   /** Set while a `Mutex` of this session holds its lock. */
-  #locks: { count: number; readonly released: Deferred<void> } | undefined;
+  #locks: { count: number; readonly released: PromiseWithResolvers<void> } | undefined;
   /** False for a lease that the caller passed in, and after `orphan()`: such a lease is meant to outlive the client. */
   #endsWithClient: boolean;
 
@@ -194,7 +193,7 @@ export class Session implements AsyncDisposable {
    */
   addLock(job: Pick<Job, "describe" | "interrupt" | "isReleasing">): () => void {
     const { sessions } = this.client.host;
-    const locks = (this.#locks ??= { count: 0, released: deferred() });
+    const locks = (this.#locks ??= { count: 0, released: Promise.withResolvers() });
     locks.count += 1;
     const remove = sessions.addJob({
       ...job,

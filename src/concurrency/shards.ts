@@ -2,7 +2,6 @@
 import { Cancellation, onceAborted } from "../base/abort.ts";
 import { exponentialBackoff } from "../base/backoff.ts";
 import { concatBytes, decodeUtf8, encodeUtf8, toHex, unshared } from "../base/bytes.ts";
-import { deferred } from "../base/deferred.ts";
 import { forCaller, messageOf, StoreError, stackOf } from "../base/errors.ts";
 import { quoted } from "../base/printable.ts";
 import { check, func, isObject, object, type Schema, seconds, signal, textOrBytes } from "../base/validate.ts";
@@ -126,7 +125,7 @@ class ShardReplica {
   #hasRunForTtl = false;
   #replicas: readonly RegisteredReplica[] = [];
   /** Resolves at the next change of these four, and is then replaced. */
-  #changed = deferred<void>();
+  #changed = Promise.withResolvers<void>();
   /** The owner of each shard, and the registrations from which that follows. These may be older than `#replicas`. */
   #assignment = { replicas: this.#replicas, owners: new Map() as ReadonlyMap<string, string> };
   /** Aborted, unless the latest assignment differs from the one before it only in the lists. */
@@ -197,7 +196,7 @@ class ShardReplica {
 
   #notify(): void {
     this.#changed.resolve();
-    this.#changed = deferred();
+    this.#changed = Promise.withResolvers();
   }
 
   async #inSlices<T>(steps: Generator<void, T>): Promise<T> {

@@ -1,6 +1,5 @@
 import { exponentialBackoff } from "../base/backoff.ts";
 import { decodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
-import { deferred } from "../base/deferred.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
 import { check, func, listOf, object, oneOf, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
@@ -317,7 +316,7 @@ class Attempt implements Stm {
       return this.#keep(names, known);
     }
     if (this.#revision !== undefined) return this.#keep(names, await this.#fetchAt(names, this.#revision));
-    const pinned = deferred<void>();
+    const pinned = Promise.withResolvers<void>();
     this.#pinning = pinned.promise;
     try {
       this.#keep(names, await this.#fetch(names, {}));

@@ -1,7 +1,6 @@
 /** Assembles a member on Node.js: its disk, network, TLS and metrics. */
 import type { BackupOptions } from "../backup/options.ts";
 import { onceAborted } from "../base/abort.ts";
-import { deferred } from "../base/deferred.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { RoutedMember } from "../client/router.ts";
 import type { Disk } from "../platform/disk.ts";
@@ -142,7 +141,7 @@ export async function openMember(options: MemberOptions, hooks: MemberHooks): Pr
   } else {
     bootstrap = { kind: "alone" };
   }
-  const aborted = deferred<void>();
+  const aborted = Promise.withResolvers<void>();
   const unsubscribe = onceAborted(signal, aborted.resolve);
   const metrics = newMetrics();
   try {

@@ -4,7 +4,6 @@
  * Each process calls the voters itself. A proxy in the directory's holder would add a hop, and fail calls when it exits.
  */
 
-import { deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { memberId } from "../base/ids.ts";
 import type { Timer } from "../platform/clock.ts";
@@ -55,8 +54,8 @@ export async function openOrWait(options: SharedDirectoryOptions): Promise<Stage
 }
 
 class DirectoryWaiter implements Stage {
-  readonly #stopped = deferred<StoreError | undefined>();
-  readonly #next = deferred<Stage>();
+  readonly #stopped = Promise.withResolvers<StoreError | undefined>();
+  readonly #next = Promise.withResolvers<Stage>();
   readonly #changes = new ChangeEmitter();
   readonly stopped = this.#stopped.promise;
   readonly next = this.#next.promise;

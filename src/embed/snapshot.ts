@@ -1,7 +1,6 @@
 import { restorable } from "../backup/chain.ts";
 import { nameOf } from "../backup/names.ts";
 import { urlOf } from "../base/backup-names.ts";
-import { deferred } from "../base/deferred.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -61,7 +60,7 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
   const { onProgress, ...taking } = options;
   await using stream = client.snapshot(taking);
   const { estimatedBytes } = await stream.opened();
-  const summary = deferred<SnapshotSummary>();
+  const summary = Promise.withResolvers<SnapshotSummary>();
   let written = 0;
   const counted = async function* (): AsyncGenerator<Uint8Array, void, undefined> {
     for await (const bytes of stream) {

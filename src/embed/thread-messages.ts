@@ -76,7 +76,7 @@ export type FromWorker =
   /** The last message: the databases are closed. The error stopped the worker, or prevented its opening. */
   | readonly ["stopped", PlainError | undefined];
 
-type Post<Message> = (messages: readonly Message[], transfers: readonly ArrayBuffer[]) => void;
+type Post<Message> = (messages: readonly Message[], transfers: ArrayBuffer[]) => void;
 
 /**
  * Sends the messages of one run of microtasks together, because each `postMessage` wakes the other thread. They leave

@@ -3,7 +3,6 @@
  * makes it `dist/cjs/thread-worker.js`.
  */
 import { type MessagePort, parentPort, workerData } from "node:worker_threads";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import { limitsOf } from "../platform/limits.ts";
@@ -60,7 +59,7 @@ class MemberWorker {
   readonly #numbers = new WeakMap<Server, number>();
   readonly #listeners = new Map<number, PortListener>();
   /** The calls of the discovery function in flight, by number. */
-  readonly #calls = new Map<number, Deferred<unknown>>();
+  readonly #calls = new Map<number, PromiseWithResolvers<unknown>>();
   #last = 0;
   #running: Running | undefined;
   /** The first fatal error. */
@@ -171,7 +170,7 @@ class MemberWorker {
 
   /** The autopilot validates the result. */
   #discover(): Promise<readonly string[]> {
-    const result = deferred<unknown>();
+    const result = Promise.withResolvers<unknown>();
     this.#calls.set(++this.#last, result);
     if (this.#calls.size > DISCOVERY_CALLS_MAX) this.#calls.delete(this.#calls.keys().next().value!);
     this.#outbox.send(["discover", this.#last]);

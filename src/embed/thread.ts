@@ -10,7 +10,6 @@ import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import type { AutopilotOptions } from "../autopilot/options.ts";
 import { onceAborted } from "../base/abort.ts";
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { badConfig, messageOf, StoreError } from "../base/errors.ts";
 import { VERSION } from "../base/version.ts";
 import { StoredKeyValue } from "../client/kv.ts";
@@ -44,7 +43,7 @@ const EXIT_WAIT_MS = 10_000;
 const STOP_WAIT_MS = 5_000;
 
 /**
- * Under any steady load, V8 grows the young generation to its limit, which is 192 MiB on Node.js 24. This one is that of
+ * Under any steady load, V8 grows the young generation to its limit, which is 96 MiB by default. This one is that of
  * `quorate cluster`. The old generation has no limit of ours, because reaching it would kill the member.
  */
 const YOUNG_GENERATION_MIB = 24;
@@ -151,7 +150,7 @@ type Discover = () => Promise<readonly string[]>;
 interface MemberProxy {
   readonly member: LocalMember;
   readonly channels: PortChannels;
-  readonly stopped: Deferred<StoreError | undefined>;
+  readonly stopped: PromiseWithResolvers<StoreError | undefined>;
   readonly listeners: Set<() => void>;
   readonly failureListeners: Set<(error: StoreError) => void>;
   view: MemberView;
@@ -159,8 +158,8 @@ interface MemberProxy {
 
 class MemberThread implements LocalReplica {
   readonly shared: Int32Array = new Int32Array(new SharedArrayBuffer(8));
-  readonly #opened = deferred<void>();
-  readonly #stopped = deferred<StoreError | undefined>();
+  readonly #opened = Promise.withResolvers<void>();
+  readonly #stopped = Promise.withResolvers<StoreError | undefined>();
   readonly opened: Promise<void> = this.#opened.promise;
   readonly stopped: Promise<StoreError | undefined> = this.#stopped.promise;
   /** Only the autopilot has one. */
@@ -170,10 +169,10 @@ class MemberThread implements LocalReplica {
   readonly #discover: Discover | undefined;
   readonly #outbox: Outbox<ToWorker>;
   readonly #members = new Map<number, MemberProxy>();
-  readonly #commands = new Map<number, Deferred<Recovery | undefined>>();
+  readonly #commands = new Map<number, PromiseWithResolvers<Recovery | undefined>>();
   #lastCall = 0;
   /** The request for the metrics in flight. Callers share it, so that a hanging thread gets no pile of messages. */
-  #metrics: Deferred<string | undefined> | undefined;
+  #metrics: PromiseWithResolvers<string | undefined> | undefined;
   /** The worker's fatal error, and the end of the wait for its stop. */
   #failure: { readonly error: StoreError; readonly timer: Timer } | undefined;
   readonly #changes = new ChangeEmitter();
@@ -226,7 +225,7 @@ class MemberThread implements LocalReplica {
 
   async #command(command: Command): Promise<Recovery | undefined> {
     if (!running.has(this)) throw new StoreError("STOPPED");
-    const result = deferred<Recovery | undefined>();
+    const result = Promise.withResolvers<Recovery | undefined>();
     this.#commands.set(++this.#lastCall, result);
     this.#outbox.send(["command", this.#lastCall, command]);
     return result.promise;
@@ -235,7 +234,7 @@ class MemberThread implements LocalReplica {
   async memberMetrics(): Promise<string | undefined> {
     if (!running.has(this)) return undefined;
     if (this.#metrics === undefined) {
-      this.#metrics = deferred();
+      this.#metrics = Promise.withResolvers();
       this.#outbox.send(["metrics"]);
     }
     return this.#metrics.promise;
@@ -324,7 +323,7 @@ class MemberThread implements LocalReplica {
       convert: (kv) => new StoredKeyValue(kv),
       maxBytes: processLimits().portRequestsBytes,
     });
-    const stopped = deferred<StoreError | undefined>();
+    const stopped = Promise.withResolvers<StoreError | undefined>();
     const listeners = new Set<() => void>();
     const failureListeners = new Set<(error: StoreError) => void>();
     const member: LocalMember = {

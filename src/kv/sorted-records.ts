@@ -122,7 +122,7 @@ export class SortedRecords {
     const [budget, resultLimit, limit] = [this.#budget, this.#resultLimit, this.#limit];
     let kept: RankedRecord[] = [];
     let bytes = 0;
-    for (let start = 0; start < this.#records.length; ) {
+    for (let start = 0; start < this.#records.length;) {
       const unread = new RecordList();
       const batch = this.#records.slice(start, start + 2 * limit - kept.length);
       for (const one of batch) {

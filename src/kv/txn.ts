@@ -59,8 +59,7 @@ export function* runTxn(
 
 /** With `maxKeys`, a write throws `TOO_MANY_KEYS` if it would visit more keys. */
 export type TxnMode =
-  | { readonly kind: "write"; readonly maxKeys?: number | undefined }
-  | { readonly kind: "read"; readonly at: Revision };
+  { readonly kind: "write"; readonly maxKeys?: number | undefined } | { readonly kind: "read"; readonly at: Revision };
 
 /**
  * The branches that a transaction and its nested transactions take, in the order in which they run: true for `success`.

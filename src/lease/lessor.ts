@@ -293,7 +293,7 @@ export class LessorLoader {
 
   /** Throws `STATE_CORRUPT` if a lease appears twice, or a key is attached to a lease that does not exist. */
   finish(records: LeaseRecords, counters?: LessorCounters): Lessor {
-    for (const work = this.finishInSlices(); ; ) {
+    for (const work = this.finishInSlices(); ;) {
       const { done, value } = work.next();
       if (done === true) return new Lessor(records, value, counters);
     }

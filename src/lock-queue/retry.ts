@@ -3,7 +3,6 @@
  * caller cancels, the call times out, or its session ends.
  */
 import { type Abortable, Cancellation, onceAborted, unlessAborted } from "../base/abort.ts";
-import { deferred } from "../base/deferred.ts";
 import { bareMessageOf, forCaller, StoreError, timedOut } from "../base/errors.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
 
@@ -179,7 +178,7 @@ export class CallContext implements Disposable {
 
   /** Resolves early if the context is cancelled, or if `wake` aborts. */
   async pause(ms: number, wake?: Abortable): Promise<void> {
-    const over = deferred<void>();
+    const over = Promise.withResolvers<void>();
     const timer = this.#policy.clock.after(ms, over.resolve);
     const unsubscribe = onceAborted(this.cancellation, over.resolve);
     const unsubscribeWake = onceAborted(wake, over.resolve);

@@ -5,7 +5,6 @@
  *
  *    if (slice.isOver()) await slice.next();
  */
-import { type Deferred, deferred } from "../base/deferred.ts";
 import type { Clock } from "./clock.ts";
 
 const SLICE_MS = 5;
@@ -17,7 +16,7 @@ export class TimeSlice {
   readonly #clock: Clock;
   /** Undefined if the event loop has run since the last check. */
   #endsAt: number | undefined;
-  #next: Deferred<void> | undefined;
+  #next: PromiseWithResolvers<void> | undefined;
 
   private constructor(clock: Clock) {
     this.#clock = clock;
@@ -38,7 +37,7 @@ export class TimeSlice {
 
   /** Resolves when the event loop has run. Call it only right after `isOver()` has returned true. */
   next(): Promise<void> {
-    this.#next ??= deferred();
+    this.#next ??= Promise.withResolvers();
     return this.#next.promise;
   }
 

@@ -13,10 +13,11 @@
  *     an entry of term 4 is applied   -                            LEADER_CHANGED, rejected   LEADER_CHANGED, unknown
  *     a snapshot replaces entry 7     -                            LEADER_CHANGED, unknown    LEADER_CHANGED, unknown
  */
-import type { Waiter } from "../base/deferred.ts";
+
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import type { LogIndex, Term } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
+import type { Waiter } from "../base/waiter.ts";
 import type { EntryId } from "../raft/entry.ts";
 import type { ConfChange } from "../raft/membership-types.ts";
 import type { DropReason } from "../raft/message.ts";

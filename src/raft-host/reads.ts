@@ -2,7 +2,6 @@
  * Linearizable reads. All reads that arrive together share one ReadIndex round. Then each read waits until this member
  * has applied everything up to the confirmed index that can change its response (thesis 6.4; raft-notes section 9).
  */
-import { type Deferred, deferred } from "../base/deferred.ts";
 import { StoreError } from "../base/errors.ts";
 import type { LogIndex } from "../base/ids.ts";
 import { firstRef, refAfter } from "./request-ids.ts";
@@ -11,7 +10,7 @@ import { firstRef, refAfter } from "./request-ids.ts";
 type Overtakes = (index: LogIndex) => boolean;
 
 interface WaitingRead {
-  readonly ready: Deferred<void>;
+  readonly ready: PromiseWithResolvers<void>;
   readonly deadline: number;
   readonly overtakes: Overtakes | undefined;
 }
@@ -50,7 +49,7 @@ export class Reads {
   wait(deadline: number, overtakes?: Overtakes): Promise<void> {
     if (this.count >= WAITERS_MAX) return Promise.reject(new StoreError("TOO_MANY_REQUESTS"));
     this.count += 1;
-    const waiter: WaitingRead = { ready: deferred<void>(), deadline, overtakes };
+    const waiter: WaitingRead = { ready: Promise.withResolvers<void>(), deadline, overtakes };
     this.queued.push(waiter);
     return waiter.ready.promise;
   }

@@ -18,8 +18,7 @@ import type { ConfChange, ConfState } from "./membership-types.ts";
 type ConfProblem = "joint" | "notJoint" | "noVoters" | "emptyConfiguration";
 
 export type ConfResult =
-  | { readonly ok: true; readonly conf: ConfState }
-  | { readonly ok: false; readonly problem: ConfProblem };
+  { readonly ok: true; readonly conf: ConfState } | { readonly ok: false; readonly problem: ConfProblem };
 
 export function isJoint(conf: ConfState): boolean {
   return conf.votersOutgoing.length > 0;

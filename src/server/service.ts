@@ -2,9 +2,10 @@
  * The interface of a member for its listeners. A listener implements one protocol: it decodes a `Request`, calls the
  * `Service`, and encodes the response.
  */
-import type { Waiter } from "../base/deferred.ts";
+
 import type { StoreError } from "../base/errors.ts";
 import type { ClusterId, MemberId } from "../base/ids.ts";
+import type { Waiter } from "../base/waiter.ts";
 import type { Clock } from "../platform/clock.ts";
 import type { Logger } from "../platform/log.ts";
 import type { CallOptions, LeaderChange, ServedWatch, WatchSender, WatchStreamOptions } from "../protocol/channel.ts";

@@ -57,7 +57,7 @@ export function loadLeases(bytes: Uint8Array, loader: LessorLoader): void {
  */
 export function* lastSubsOf(keys: KeyIndex, meta: StateMachineMeta, budget: Budget): Slices<Uint32Array> {
   const subs = new Uint32Array(meta.revision - meta.compactRevision);
-  for (let key = 1; key <= keys.size; ) {
+  for (let key = 1; key <= keys.size;) {
     for (; key <= keys.size && budget.left > 0; key++) budget.left -= addSubs(keys, key, meta.revision, subs);
     if (key <= keys.size) yield;
   }

@@ -119,7 +119,7 @@ export async function* readCheckpoint(
   const decoder = new CheckpointDecoder(checksum);
   let reading = file.read({ position: 0, length: decoder.needed });
   try {
-    for (let position = 0; decoder.needed > 0; ) {
+    for (let position = 0; decoder.needed > 0;) {
       position += decoder.needed;
       const part = decoder.take(await reading);
       // The disk reads the next part while the caller handles this one.

@@ -17,7 +17,7 @@ export async function firstPair(iterator: DatabaseIterator): Promise<StoredPairs
 /** Reads up to `count` pairs, until they have `bytes`. Leaves the iterator open. A single `next` may return far fewer. */
 export async function nextPairs(iterator: DatabaseIterator, count: number, bytes: number): Promise<StoredPairs> {
   const all: StoredPairs[number][] = [];
-  for (let left = bytes; left > 0 && all.length < count; ) {
+  for (let left = bytes; left > 0 && all.length < count;) {
     const pairs = await iterator.next(count - all.length);
     if (pairs.length === 0) break;
     for (const [key, value] of pairs) left -= key.length + value.length;
@@ -32,7 +32,7 @@ export async function* readAhead(
   count: number,
 ): AsyncGenerator<StoredPairs, void, undefined> {
   try {
-    for (let next = iterator.next(count); ; ) {
+    for (let next = iterator.next(count); ;) {
       const pairs = await next;
       if (pairs.length === 0) return;
       next = iterator.next(count);

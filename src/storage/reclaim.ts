@@ -78,7 +78,7 @@ export class SpaceTracker {
     await flushMemtable(database);
     for (let i = 0; i < this.#from.length; i++) {
       const to = Math.min(end, this.#from[i + 1] ?? end);
-      for (let from = this.#from[i]!; from < to; ) {
+      for (let from = this.#from[i]!; from < to;) {
         const stored = await storedIn(database, from, to);
         if (stored <= TOLERATED_RATIO * this.#bytes[i]! + RANGE_TOLERATED_BYTES) break;
         const next = stored <= SLICE_BYTES ? to : await sliceEnd(database, from, to);

@@ -72,7 +72,7 @@ export class SnapshotReader {
       throw badStream(`a chunk for offset ${chunk.offset} arrived at offset ${this.#offset}`);
     this.#offset += chunk.bytes.length;
     this.crc = this.#checksum(chunk.bytes, this.crc);
-    for (let rest = chunk.bytes; rest.length > 0; ) {
+    for (let rest = chunk.bytes; rest.length > 0;) {
       // Complete the record that the last chunk has begun on its own, so that the others are not copied.
       const part = this.#held > 0 ? rest.subarray(0, this.#needed - this.#held) : rest;
       rest = rest.subarray(part.length);

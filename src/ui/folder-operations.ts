@@ -36,7 +36,7 @@ async function* keyBatches(
   limit: number,
   { after = EMPTY, last, revision }: KeySpan = {},
 ) {
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const page = await client.children(name, { separator: NO_KEY, startAfter: after, limit, revision, signal });
     const entries = page.entries.filter(({ key }) => last === undefined || compareBytes(key, last) <= 0);
     const keys = entries.map(({ key }) => key);
@@ -125,7 +125,7 @@ async function restoreKeys(
   kvs: readonly StoredKeyValue[],
 ): Promise<number> {
   let count = 0;
-  for (let left = kvs; left.length > 0; ) {
+  for (let left = kvs; left.length > 0;) {
     let [size, bytes] = [0, 0];
     while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= MAX_TXN_BYTES)) {
       bytes += sizeOf(left[size]!);

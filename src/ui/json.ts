@@ -50,7 +50,7 @@ export function prettyPrint(
       if (hidden === undefined) continue;
       line += hidden;
       // Skip the value.
-      for (let depth = 0; ; ) {
+      for (let depth = 0; ;) {
         const part = tokens[++i]!;
         if (part === "{" || part === "[") depth += 1;
         if (part === "}" || part === "]") depth -= 1;

@@ -98,7 +98,7 @@ async function watchKey(client: Client, key: Uint8Array, reading: ReadContext, n
  */
 async function deletionOf(client: Client, key: Uint8Array, last: number, { serializable, signal }: ReadContext) {
   let deletion: WatchEvent | undefined;
-  for (let startRevision = 1; ; ) {
+  for (let startRevision = 1; ;) {
     try {
       const watch = client.watch(key, {
         startRevision,
@@ -124,7 +124,7 @@ async function deletionOf(client: Client, key: Uint8Array, last: number, { seria
 /** Reads the next older versions of a key one by one, at most back to its creation. */
 async function versionsOf(client: Client, newest: StoredKeyValue | undefined, { serializable, signal }: ReadContext) {
   const events: WatchEvent[] = [];
-  for (let kv = newest; kv !== undefined && events.length < VERSIONS_PER_PAGE; ) {
+  for (let kv = newest; kv !== undefined && events.length < VERSIONS_PER_PAGE;) {
     let prevKv: StoredKeyValue | undefined;
     if (kv.version > 1) {
       try {

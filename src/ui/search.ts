@@ -33,7 +33,7 @@ async function find(
   const keys: Uint8Array[] = [];
   let scanned = 0;
   let startAfter: Uint8Array = EMPTY;
-  for (let more = true; more && keys.length < MAX_RESULTS; ) {
+  for (let more = true; more && keys.length < MAX_RESULTS;) {
     const page = await client.children("", {
       separator: NO_KEY,
       startAfter,

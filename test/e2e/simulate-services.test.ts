@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { temporaryDir } from "../support/directory.ts";
 import { ROOT, run, withPackages } from "../support/packages.ts";
-import { installed, nodeOf } from "../support/registry.ts";
+import { installed } from "../support/registry.ts";
 import { withOwnSeeds } from "../support/simulation.ts";
 
 withOwnSeeds();
@@ -75,7 +75,7 @@ const deposit = (user) => withLock(client, "locks/" + user, async ({ commitAndRe
   return { balance };
 });
 `;
-const NEST = ["@nestjs/common@11.2.14", "@nestjs/core@11.2.14", "@nestjs/platform-express@11.2.14"];
+const NEST = ["@nestjs/common@12.9.0", "@nestjs/core@12.9.0", "@nestjs/platform-express@12.9.0"];
 const FRAMEWORKS = [
   {
     name: "Express",
@@ -137,9 +137,8 @@ test.for(['import { DatabaseSync as Database } from "node:sqlite";', 'import Dat
   "an SQLite file is read, but not written: %s",
   { tags: ["nightly"] },
   async (code, { skip }) => {
-    const [tools, node] = [await installed("better-sqlite3@13.2.0"), await nodeOf("24.24.0")];
-    if (tools === undefined || node === undefined)
-      return skip("needs better-sqlite3 and Node.js 24 from npm's registry");
+    const tools = await installed("better-sqlite3@13.3.0");
+    if (tools === undefined) return skip("needs better-sqlite3 from npm's registry");
     const dir = dirWith(tools);
     const readOnly = code.includes("node:") ? "readOnly" : "readonly";
     const server = `${code}
@@ -151,7 +150,9 @@ test.for(['import { DatabaseSync as Database } from "node:sqlite";', 'import Dat
     await simulate((sim) => sim.machine("app", "./server.mjs"), { timelineDir: "." }).catch((error) => console.log(error.message));`;
     writeFileSync(join(dir, "server.mjs"), server);
     writeFileSync(join(dir, "test.mjs"), simulation);
-    expect(await run(dir, node, "test.mjs")).toContain("not simulated: app opens the SQLite file new.db for writing");
+    expect(await run(dir, process.execPath, "test.mjs")).toContain(
+      "not simulated: app opens the SQLite file new.db for writing",
+    );
     expect(readdirSync(dir)).not.toContain("new.db");
   },
 );

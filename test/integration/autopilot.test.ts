@@ -5,7 +5,6 @@
  */
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { deferred } from "../../src/base/deferred.ts";
 import { Node, type NodeOptions, type Role, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeDisk } from "../../src/platform/node/disk.ts";
@@ -104,7 +103,7 @@ test("discovery accepts addresses with commas between them, as in an environment
 });
 
 test("a waiting replica suggests a bootstrap only after a search that has worked", async () => {
-  const first = deferred<string[]>();
+  const first = Promise.withResolvers<string[]>();
   let result = first.promise;
   const node = await open({ listenPeerUrl: "ws://127.0.0.1:0", secret: "s", autopilot: { discovery: () => result } });
   expect(node.status.reason).toBe("looking for the other replicas");

@@ -42,7 +42,7 @@ describe("requestTimeoutMs", () => {
   });
 });
 
-// An application passes one signal to many calls. Node.js 20 warns of a leak when a signal has more than ten listeners.
+// An application passes one signal to many calls. They share one listener.
 describe("a shared signal", () => {
   const CALLS = 20;
 

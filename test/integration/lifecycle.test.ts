@@ -6,7 +6,6 @@
 import { once } from "node:events";
 import { createServer } from "node:net";
 import { describe, expect, type Mock, onTestFinished, test, vi } from "vitest";
-import { deferred } from "../../src/base/deferred.ts";
 import {
   acquireLock,
   type Client,
@@ -40,7 +39,7 @@ describe("node.close()", () => {
       const dir = temporaryDir();
       const node = await openNode({ dir });
       const client = node.client();
-      const leads = deferred<void>();
+      const leads = Promise.withResolvers<void>();
       const job = (held: LockHandle) => {
         leads.resolve();
         return aborted(held);
@@ -80,8 +79,8 @@ describe("node.close()", () => {
   test("lets a function finish that does not read its signal, and records a finished job", async () => {
     const dir = temporaryDir();
     const node = await openNode({ dir });
-    const runs = deferred<void>();
-    const finishes = deferred<void>();
+    const runs = Promise.withResolvers<void>();
+    const finishes = Promise.withResolvers<void>();
     const job = async () => {
       runs.resolve();
       await finishes.promise;
@@ -178,7 +177,7 @@ describe("Node.open", () => {
 
   test("without a logger, warns which peers it waits for, and throws CANCELLED when its signal aborts", async () => {
     const abort = new AbortController();
-    const warned = deferred<string>();
+    const warned = Promise.withResolvers<string>();
     const onWarning = ({ message }: Error) => message.includes("Node.open") && warned.resolve(message);
     process.on("warning", onWarning);
     onTestFinished(() => void process.off("warning", onWarning));

@@ -3,10 +3,9 @@
  *
  * @module-tag slow
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../src/base/bytes.ts";
-import { deferred } from "../../src/base/deferred.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import { leaseId, NO_LEASE } from "../../src/base/ids.ts";
 import { CommandError } from "../../src/cli/exit.ts";
@@ -59,7 +58,7 @@ async function setUp(destination: NodeOptions = {}, origin: NodeOptions = {}) {
   /** Resolves after the first full sync. */
   async function start(mode: MirrorOptions["mode"], onProgress = (): void => {}, onRetry = (_why: string): void => {}) {
     const interrupt = new AbortController();
-    const copied = deferred<SyncCounts>();
+    const copied = Promise.withResolvers<SyncCounts>();
     const call = { signal: interrupt.signal, timeoutMs: 60_000 };
     const options = { prefix: encodeUtf8(""), call, mode, onProgress, onRetry, onCopied: copied.resolve };
     const running = mirror(source, to, options);
@@ -402,7 +401,7 @@ describe("a copy of some keys", () => {
     const kind = fc.constantFrom("ttl", "lease", "permanent", "renew", "expire");
     const step = fc.record({ key: fc.constantFrom(...keys), kind });
     const steps = fc.array(step, { maxLength: 4 });
-    const property = fc.asyncProperty(steps, fc.array(steps, { minLength: 1, maxLength: 8 }), async (first, rounds) => {
+    const property = fc.property(steps, fc.array(steps, { minLength: 1, maxLength: 8 }), async (first, rounds) => {
       for (const client of [from, to]) await client.delete("", { prefix: true });
       /** The hours that each value was put with. */
       const hoursOf = new Map<string, number>();
@@ -531,7 +530,7 @@ describe("the marker", () => {
   /** Starts a mirror of `shop/`. `copied` resolves after its first full sync, and `waits` when it meets another mirror. */
   function run(from: Client, to: Client, more: Partial<MirrorOptions> = {}) {
     const interrupt = new AbortController();
-    const [copied, waits] = [deferred<SyncCounts>(), deferred<void>()];
+    const [copied, waits] = [Promise.withResolvers<SyncCounts>(), Promise.withResolvers<void>()];
     const running = mirror(from, to, {
       prefix: encodeUtf8("shop/"),
       mode: "replace",

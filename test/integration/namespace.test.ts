@@ -194,7 +194,7 @@ const neighbours = (prefix: string): string[] =>
 describe("a namespace", () => {
   test.each(PREFIXES)(`behaves like a separate cluster and touches no other key: %j (seed ${seed})`, async (prefix) => {
     await fc.assert(
-      fc.asyncProperty(fc.array(step, { minLength: 1, maxLength: 20 }), async (steps) => {
+      fc.property(fc.array(step, { minLength: 1, maxLength: 20 }), async (steps) => {
         await using node = await Node.open({});
         await using alone = await Node.open({});
         const plain = node.client();

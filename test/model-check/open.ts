@@ -26,7 +26,7 @@ export async function load<M>(file: string, changed: Sources = new Map()): Promi
     write: false,
     platform: "node",
     format: "cjs",
-    target: "node20",
+    target: "node26",
     packages: "external",
     plugins: [
       {

@@ -114,7 +114,7 @@ export async function search(model: Model, limits: Limits = {}): Promise<SearchR
         return { ...progress(), complete: false, violation: undefined };
       }
       const world: number[] = [];
-      for (const end = at + level.at(at); at < end; ) world.push(level.at(++at));
+      for (const end = at + level.at(at); at < end;) world.push(level.at(++at));
       at += 1;
       for (const event of model.events(world)) {
         events += 1;

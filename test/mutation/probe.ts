@@ -5,7 +5,6 @@
  */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { SHORT_RUN } from "../../scripts/v8-flags.ts";
 import { messageOf } from "../../src/base/errors.ts";
 import type { ChurnOptions } from "../robustness/simulation/churn/run.ts";
 import type { SimOptions } from "../robustness/simulation/simulate.ts";
@@ -130,7 +129,6 @@ export function killsMutant(failure: string): boolean {
 function ruleProbe(file: string, name: string): ProbeResult {
   // The copy has no build, and these tests need none.
   const args = [
-    ...SHORT_RUN,
     "node_modules/vitest/vitest.mjs",
     "run",
     "--config",

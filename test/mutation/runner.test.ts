@@ -27,14 +27,14 @@ test("any failure of a test kills a mutant, except a timeout, a TypeError and a 
     "null.a",
     "a",
     "await expect((async () => null.a)()).resolves.toBe(1)",
-    "fc.assert(fc.property(fc.nat(), () => null.a), { includeErrorInReport: true })",
+    "await fc.assert(fc.property(fc.nat(), () => null.a), { plugins: [fc.defaultReporter({ includeErrorInReport: true })] })",
   ];
   const tests = [...kills, ...others].map((code, i) => {
     const timeout = code === others[0] ? 1 : 0;
     return `test("${i}", { timeout: ${timeout} }, async () => { ${code} });`;
   });
   withPackages(dir, "fast-check");
-  writeFileSync(join(dir, "a.test.mjs"), ['import fc from "fast-check";', ...tests].join("\n"));
+  writeFileSync(join(dir, "a.test.mjs"), ['import * as fc from "fast-check";', ...tests].join("\n"));
   const args = [join(root, "node_modules/vitest/vitest.mjs"), "run", "--globals", "--reporter=json"];
   const report = JSON.parse(spawnSync(process.execPath, args, { cwd: dir, encoding: "utf8" }).stdout) as Tested;
   const messages = report.testResults[0]!.assertionResults.map(({ failureMessages }) => failureMessages[0]!);

@@ -1,4 +1,4 @@
 /** A failed property names the failed expectation, so that the probe can tell it from a crash. */
-import { configureGlobal } from "fast-check";
+import { defaultReporter, installGlobalPlugin } from "fast-check";
 
-configureGlobal({ includeErrorInReport: true });
+installGlobalPlugin(defaultReporter({ includeErrorInReport: true }));

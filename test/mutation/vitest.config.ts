@@ -1,5 +1,4 @@
 import { defineConfig } from "vitest/config";
-import { SHORT_RUN } from "../../scripts/v8-flags.ts";
 
 /** For probes that run single tests. They need no build. */
 export default defineConfig({
@@ -7,9 +6,9 @@ export default defineConfig({
     include: ["test/{unit/*,integration,robustness/simulation,e2e/upgrade}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
-    execArgv: [...SHORT_RUN],
     // Each mutant changes few files, so the others need not be compiled again. The cache is removed with the copy.
-    experimental: { fsModuleCache: true, fsModuleCachePath: "module-cache" },
+    fsModuleCache: true,
+    fsModuleCachePath: "module-cache",
     tags: [{ name: "slow" }, { name: "nightly" }],
     // A timeout on a busy machine must not count as a detection.
     testTimeout: 120_000,

@@ -126,7 +126,7 @@ test("the tests that they add pass", async () => {
     bundle: true,
     format: "esm",
     platform: "node",
-    target: "node20",
+    target: "node26",
     packages: "external",
   });
   vi.stubGlobal("added", { expect });

@@ -1,5 +1,5 @@
 /** fast-check arbitraries for every request, response and error. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { ERRORS, type ErrorCode, type ErrorDetails, StoreError } from "../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, revision, term } from "../../src/base/ids.ts";
 import { Header, type KeyValue, type Member, type ResponseHeader } from "../../src/protocol/key-value.ts";

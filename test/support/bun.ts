@@ -8,7 +8,7 @@ import { binaryOf } from "./registry.ts";
 export function findBun(): Promise<string | undefined> {
   return binaryOf(
     `@oven/bun-${process.platform}-${process.arch === "arm64" ? "aarch64" : process.arch}`,
-    "1.4.4",
+    "1.5.0",
     "bun",
   );
 }

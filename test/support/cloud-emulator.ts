@@ -14,9 +14,8 @@ const KEY = randomBytes(32).toString("base64");
 
 const EMULATORS = {
   azurite: {
-    // It asks for Node.js 22, but its blob service runs on 20.
     program: "node_modules/.bin/azurite-blob",
-    install: (dir: string) => ["npm", "install", "--no-audit", "--no-fund", "--prefix", dir, "azurite@3.37.0"],
+    install: (dir: string) => ["npm", "install", "--no-audit", "--no-fund", "--prefix", dir, "azurite@3.38.0"],
     // The SDK is often ahead of the emulator.
     args: (port: number) => `--blobHost 127.0.0.1 --blobPort ${port} --silent --disableTelemetry --skipApiVersionCheck`,
     urlOf: (path: string, origin: string) => `az://${path}?account=${ACCOUNT}&endpoint=${origin}/${ACCOUNT}`,

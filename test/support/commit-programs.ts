@@ -2,9 +2,8 @@
  * Generated programs that inject faults around `commitAndRelease`, and the check of what they leave. They run on a simulated
  * cluster, and on a real etcd.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect } from "vitest";
-import { deferred } from "../../src/base/deferred.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
@@ -98,7 +97,7 @@ export async function runProgram(target: Target, program: readonly Holder[]): Pr
 async function runHolder(target: Target, name: string, holder: Holder, commits: Commit[]): Promise<void> {
   const { operator } = target;
   const client = await target.connect(name, holder.member);
-  const crashed = deferred<void>();
+  const crashed = Promise.withResolvers<void>();
   let healed: Promise<unknown> | undefined;
 
   const inject = async ({ session }: LockHandle<unknown>): Promise<unknown> => {

@@ -3,7 +3,6 @@ import { deepEqual } from "node:assert/strict";
 import { closeSync, openSync } from "node:fs";
 import { devNull } from "node:os";
 import { setImmediate } from "node:timers/promises";
-import { deferred } from "../../src/base/deferred.ts";
 import { Node } from "../../src/index.ts";
 import { isDescriptorShortage } from "../../src/platform/disk.ts";
 import { silent } from "../../src/platform/log.ts";
@@ -63,7 +62,7 @@ const put = (key: number, bytes: number) =>
 
 const SCENARIOS: Record<string, () => Promise<unknown>> = {
   async member() {
-    const waiting = deferred<void>();
+    const waiting = Promise.withResolvers<void>();
     const node = await Node.open({ dir, log: logOf(waiting.resolve) });
     await node.client().put("small", "1");
     await useAll();

@@ -51,4 +51,4 @@ while (isRunning) {
 await Promise.all([watch.close(), watching, lock.release()]);
 await node.close();
 // The process must exit by itself.
-process.disconnect();
+process.disconnect!();

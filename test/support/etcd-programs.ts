@@ -133,17 +133,6 @@ function resultsOf(output: string): string {
   return `${results.sort().join("\n")}\n`;
 }
 
-/** Another release of Node.js, such as "24": npm has each as a package. Gives the path of its binary. */
-export function nodeOf(version: string): string {
-  const name = `node-${process.platform}-${process.arch}`;
-  const dir = join(CACHE, `node-${version}`);
-  const binary = join(dir, "node_modules", name, "bin/node");
-  if (existsSync(binary)) return binary;
-  mkdirSync(dir, { recursive: true });
-  fetch("npm", "install", "--no-save", "--no-package-lock", "--no-audit", "--prefix", dir, `${name}@${version}`);
-  return binary;
-}
-
 export const PROGRAMS: readonly Program[] = [
   {
     name: "go-clientv3",

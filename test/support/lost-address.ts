@@ -1,12 +1,11 @@
 /** The machine of three members loses its address, and gets it back. Prints what they log about that. */
 import { execFileSync } from "node:child_process";
-import { deferred } from "../../src/base/deferred.ts";
 import { Node, type NodeOptions } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 
 const [dir, address] = process.argv.slice(2) as [string, string];
 const lines: string[] = [];
-const [lost, found] = [deferred<void>(), deferred<void>()];
+const [lost, found] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
 
 function record(fields: { readonly url?: unknown }, message: string): void {
   if (!message.includes("advertised address")) return;

@@ -88,8 +88,7 @@ export interface ExpectedEvent {
 }
 
 export type Write =
-  | { readonly put: string; readonly value?: string }
-  | { readonly delete: string; readonly end?: string };
+  { readonly put: string; readonly value?: string } | { readonly delete: string; readonly end?: string };
 
 export class MemorySource implements WatchSource {
   readonly store: Store;

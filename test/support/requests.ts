@@ -1,5 +1,5 @@
 /** Random requests and request sequences for property tests. Few keys and small revisions make them collide. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { leaseId } from "../../src/base/ids.ts";
 import type {
   Compare,

@@ -14,7 +14,7 @@ async function hasSampleWithin(ms: number): Promise<boolean> {
 async function main(): Promise<void> {
   while (await hasSampleWithin(200));
   while (!(await hasSampleWithin(20)));
-  for (const end = performance.now() + 100; performance.now() < end; );
+  for (const end = performance.now() + 100; performance.now() < end;);
   await sleep(20);
   const { max } = take();
   console.log(JSON.stringify({ max, isSampling: (await hasSampleWithin(200)) && (await hasSampleWithin(200)) }));

@@ -142,7 +142,7 @@ function cpuMs(pids: Iterable<number>): number {
 /** Followers and garbage collectors still work after the last response. */
 async function cpuMsWhenIdle(pids: ReadonlySet<number>): Promise<number> {
   const limit = performance.now() + IDLE_WAIT_MS;
-  for (let before = cpuMs(pids); ; ) {
+  for (let before = cpuMs(pids); ;) {
     await delay(IDLE_MS);
     const now = cpuMs(pids);
     if (now - before < IDLE_SHARE * IDLE_MS || performance.now() > limit) return now;

@@ -64,7 +64,7 @@ export class Store {
     const loop = async (): Promise<void> => {
       while (next < puts.length) {
         const ops = [];
-        for (let bytes = 0; ops.length < each && bytes < TXN_BYTES && next < puts.length; ) {
+        for (let bytes = 0; ops.length < each && bytes < TXN_BYTES && next < puts.length;) {
           const { key, value } = puts[next++]!;
           ops.push(op.put(key, value, { lease }));
           bytes += value.length;

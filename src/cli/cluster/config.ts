@@ -167,11 +167,7 @@ export interface ResolvedCluster {
 }
 
 type MemberSetting =
-  | keyof typeof NUMERIC_SETTINGS
-  | "ui"
-  | "etcdApi"
-  | "autoCompactionMode"
-  | "autoCompactionRetention";
+  keyof typeof NUMERIC_SETTINGS | "ui" | "etcdApi" | "autoCompactionMode" | "autoCompactionRetention";
 const MEMBER_SETTINGS = [
   ...Object.keys(NUMERIC_SETTINGS),
   "ui",

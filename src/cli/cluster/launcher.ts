@@ -650,7 +650,7 @@ function mainFile(): string {
  *
  * Worker threads: V8 starts four per member. On a small host they would starve the event loops of CPU.
  *
- * Young generation: half of V8's default. A minor GC pauses the event loop for 2 to 5 ms with 16 MiB, and for about 1
+ * Young generation: a quarter of V8's default. A minor GC pauses the event loop for 2 to 5 ms with 16 MiB, and for about 1
  * ms with 8 MiB.
  *
  * Initial old space: a member with few keys has a heap of 20 MiB. Under load, V8 would run a major GC twice a second,

@@ -164,7 +164,7 @@ function parsed<F extends object>(
 /** Splits a line into words, as byte strings. "…" may contain Go's escapes, and '…' is taken literally. */
 function wordsOf(line: string): string[] {
   const words: string[] = [];
-  for (let at = 0; at < line.length; ) {
+  for (let at = 0; at < line.length;) {
     const character = line[at]!;
     if (/\s/.test(character)) {
       at += 1;

@@ -21,7 +21,7 @@ const PRINTABLE = /^[\p{L}\p{M}\p{N}\p{P}\p{S} ]$/u;
 
 export function quote(bytes: Uint8Array): string {
   let text = '"';
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const length = sequenceLength(bytes, at);
     if (length === 0) {
       text += `\\x${bytes[at]!.toString(16).padStart(2, "0")}`;
@@ -68,7 +68,7 @@ const NUMERIC: Readonly<Record<string, { readonly digits: number; readonly byte:
 export function unquote(text: string, start: number): { readonly bytes: Uint8Array; readonly end: number } | undefined {
   if (text[start] !== '"') return undefined;
   const parts: number[] = [];
-  for (let at = start + 1; at < text.length; ) {
+  for (let at = start + 1; at < text.length;) {
     const character = String.fromCodePoint(text.codePointAt(at)!);
     if (character === '"') return { bytes: Uint8Array.from(parts), end: at + 1 };
     if (character === "\n") return undefined;

@@ -1,8 +1,8 @@
 /** The web UI's backend for a real etcd (`quorate ui`). To the web UI, etcd looks like a quorate member. */
 import { toHex } from "../../base/bytes.ts";
-import type { Waiter } from "../../base/deferred.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
 import type { ClusterId, MemberId } from "../../base/ids.ts";
+import type { Waiter } from "../../base/waiter.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import { credentialsOf, type LoginOptions } from "../../client/connection.ts";
 import { Endpoints } from "../../client/endpoints.ts";

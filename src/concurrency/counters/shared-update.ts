@@ -4,7 +4,6 @@
  */
 import { Cancellation } from "../../base/abort.ts";
 import { toByteString } from "../../base/bytes.ts";
-import { type Deferred, deferred } from "../../base/deferred.ts";
 import { forCaller, StoreError } from "../../base/errors.ts";
 import { quoted } from "../../base/printable.ts";
 import type { RequestOptions } from "../../client/kv.ts";
@@ -31,7 +30,7 @@ export type Step<S, R> = (state: S) => { readonly state?: S; readonly result: R 
 interface Call<S> {
   readonly step: Step<S, unknown>;
   readonly deadline: number;
-  readonly settled: Deferred<unknown>;
+  readonly settled: PromiseWithResolvers<unknown>;
   /** True while a write with the change of this call may be applied. */
   isWriting: boolean;
 }
@@ -78,7 +77,7 @@ export async function update<S, R>(
     new KeyUpdates(client, key, format, () => updates.keys.delete(name));
   updates.keys.set(name, ofKey);
 
-  const call: Call<S> = { step, deadline: clock.now() + timeoutMs, settled: deferred(), isWriting: false };
+  const call: Call<S> = { step, deadline: clock.now() + timeoutMs, settled: Promise.withResolvers(), isWriting: false };
   const bytes = CALL_BYTES + 2 * name.length;
   updates.waitingBytes += bytes;
   ofKey.add(call);

@@ -85,7 +85,7 @@ function startBcrypt(): Worker {
     // Under `node --watch`, Node.js sends objects of its own from each worker. They must not count as a match.
     if (typeof result === "string" || typeof result === "boolean") settle((task) => task.resolve(result));
   });
-  started.on("error", (error) => {
+  started.on("error", (error: Error) => {
     worker = undefined;
     settle((task) => task.reject(error));
   });

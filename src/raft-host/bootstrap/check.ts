@@ -1,5 +1,4 @@
 /** The bootstrap check of a member without data: does the network I/O for `FirstStart`, which makes the decisions. */
-import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import { type ClusterId, NO_CLUSTER } from "../../base/ids.ts";
 import type { Clock } from "../../platform/clock.ts";
@@ -50,7 +49,7 @@ class BootstrapCheck {
   readonly #mesh: PeerMesh;
   readonly #isListening: boolean;
   readonly #skipsWaitForPeers: boolean;
-  readonly #settled = deferred<FinalStep>();
+  readonly #settled = Promise.withResolvers<FinalStep>();
 
   constructor(world: RaftHostWorld, options: RaftHostOptions, initial: InitialState, peerUrl: string | undefined) {
     const { name, bootstrap, secret, listenPeerUrl: listenUrl, allowedOrigins = [] } = options;
@@ -151,7 +150,7 @@ function decodeMemberList(frame: Uint8Array): MemberList {
 
 async function requestMemberList(mesh: PeerMesh, url: string, clock: Clock): Promise<MemberList> {
   const connection = await mesh.openQuery(url);
-  const response = deferred<Uint8Array>();
+  const response = Promise.withResolvers<Uint8Array>();
   connection.onFrame = (frame) => response.resolve(frame.slice());
   connection.onClose = (reason) => response.reject(errorFromCloseReason(reason));
   const timer = clock.after(2 * CONFIRM_TIMEOUT_MS, () => response.reject(new StoreError("TIMEOUT")));

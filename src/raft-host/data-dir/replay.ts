@@ -70,7 +70,7 @@ export async function replay(world: ReplayWorld, chain: ChainContent): Promise<R
     for await (const entries of chain.log) {
       for (const entry of entries) {
         begin(machine, entry);
-        for (let isDone = false; !isDone; ) {
+        for (let isDone = false; !isDone;) {
           isDone = machine.step(LOAD_STEPS_PER_SLICE)?.isLast === true;
           steps += LOAD_STEPS_PER_SLICE - machine.budget.left + STEPS_PER_REQUEST;
           if (steps < LOAD_STEPS_PER_SLICE) continue;

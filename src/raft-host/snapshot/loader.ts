@@ -38,7 +38,7 @@ export class SnapshotLoader {
     const [incoming, decoder] = [this.#incoming, this.#decoder];
     if (incoming === undefined) return;
     try {
-      for (let at = 0; at < bytes.length && decoder.needed > 0; ) {
+      for (let at = 0; at < bytes.length && decoder.needed > 0;) {
         if (this.#filled === 0) this.#piece = new Uint8Array(decoder.needed);
         const next = bytes.subarray(at, at + decoder.needed - this.#filled);
         this.#piece.set(next, this.#filled);

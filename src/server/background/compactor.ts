@@ -17,8 +17,7 @@ export type AutoCompactionMode = (typeof AUTO_COMPACTION_MODES)[number];
 
 /** The minimum history to keep, in milliseconds or in revisions. */
 export type Retention =
-  | { readonly mode: "periodic"; readonly ms: number }
-  | { readonly mode: "revision"; readonly revisions: number };
+  { readonly mode: "periodic"; readonly ms: number } | { readonly mode: "revision"; readonly revisions: number };
 
 const HOUR_MS = 3_600_000;
 /** Longer than any member runs. */

@@ -5,7 +5,6 @@
  * Its proposals carry the leader's term and are never forwarded. Otherwise a deposed leader could revoke a lease that
  * the new leader has renewed (B49).
  */
-import { type Deferred, deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
 import { type Checkpoint, type Checkpoints, Expiry, type Renewal } from "../../lease/expiry.ts";
@@ -75,7 +74,7 @@ export class LeaseExpirer implements RaftHostObserver {
   /** Then the cluster has run since this member's start, and no later election ends a stop. */
   #hasSeenLeader = false;
   /** Set from `catchUp` until the keys that have expired during the stop are gone. */
-  #catchingUp: Deferred<void> | undefined;
+  #catchingUp: PromiseWithResolvers<void> | undefined;
 
   constructor(options: LeaseExpirerOptions) {
     this.#options = options;
@@ -110,10 +109,10 @@ export class LeaseExpirer implements RaftHostObserver {
     // After a crash, the only timestamp may be among the entries that are not applied yet.
     const mayHaveTimestamp = timestamps.last !== undefined || applied.index < raftHost.lastIndexAtStart;
     if (this.#stopped || !mayHaveTimestamp || lessor.size === 0) return;
-    const { promise } = (this.#catchingUp = deferred<void>());
+    const { promise } = (this.#catchingUp = Promise.withResolvers<void>());
     if (this.#primary !== undefined) this.#checkCaughtUp(this.#primary);
     else if (!isCandidate) return;
-    const noLeader = deferred<void>();
+    const noLeader = Promise.withResolvers<void>();
     const timer = clock.after(electionTimeoutMs, () => this.#primary === undefined && noLeader.resolve());
     await Promise.race([promise, noLeader.promise]).finally(() => timer.cancel());
   }

@@ -1,6 +1,5 @@
 /** The gRPC server. Each HTTP exchange is one call. */
 
-import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import {
   FRAME_PREFIX_BYTES,
@@ -168,7 +167,7 @@ export class GrpcListener {
     send: (parts: readonly Uint8Array[]) => void,
   ): Promise<void> {
     const before = this.#largeResponseQueue;
-    const done = deferred<void>();
+    const done = Promise.withResolvers<void>();
     this.#largeResponseQueue = done.promise;
     const chunks: Uint8Array[] = [];
     let length = 0;

@@ -1,6 +1,7 @@
 /** The dispatcher: routes each request to the handler of its kind. Enforces deadlines, signals and permissions. */
-import type { Waiter } from "../../base/deferred.ts";
+
 import { StoreError } from "../../base/errors.ts";
+import type { Waiter } from "../../base/waiter.ts";
 import { checkKey } from "../../kv/validate.ts";
 import type { Clock } from "../../platform/clock.ts";
 import type { CallOptions } from "../../protocol/channel.ts";

@@ -1,9 +1,9 @@
 /** Shared code for all request handlers: they propose a command or read in slices, and then respond. */
 
 import { unlessAborted } from "../../base/abort.ts";
-import type { Waiter } from "../../base/deferred.ts";
 import { type ErrorCode, malformedRequest, StoreError } from "../../base/errors.ts";
 import { type Revision, revision, type Term } from "../../base/ids.ts";
+import type { Waiter } from "../../base/waiter.ts";
 import type { CallOptions } from "../../protocol/channel.ts";
 import { Header, type ResponseHeader } from "../../protocol/key-value.ts";
 import type { Request } from "../../protocol/requests.ts";

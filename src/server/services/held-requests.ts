@@ -1,7 +1,7 @@
 /** Requests that this member holds until it can run them. They have changed nothing yet. */
 import { onceAborted } from "../../base/abort.ts";
-import type { Waiter } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
+import type { Waiter } from "../../base/waiter.ts";
 import type { Clock, Timer } from "../../platform/clock.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";

@@ -2,9 +2,10 @@
  * Holds the requests for a lock, until their lock delay after a recovery or a restore is over
  * (docs/internals/design/backups.md#after-a-recovery).
  */
-import type { Waiter } from "../../base/deferred.ts";
+
 import { StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../../base/ids.ts";
+import type { Waiter } from "../../base/waiter.ts";
 import type { Timer } from "../../platform/clock.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";

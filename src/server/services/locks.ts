@@ -10,7 +10,6 @@
 
 import { fail } from "../../base/assert.ts";
 import { EMPTY, toByteString } from "../../base/bytes.ts";
-import { deferred } from "../../base/deferred.ts";
 import { malformedRequest, StoreError } from "../../base/errors.ts";
 import { type LeaseId, NO_LEASE, type Revision, revision } from "../../base/ids.ts";
 import {
@@ -244,7 +243,7 @@ export class LockService implements RaftHostObserver {
         }
         // Read the leader again after any change to its key. If there is no leader, wait for any change in the queue.
         const watched = kv === undefined ? queueOf(prefix) : { key: kv.key };
-        const change = deferred<void>();
+        const change = Promise.withResolvers<void>();
         const close = this.#watch({ ...watched, startRevision: header.revision + 1 }, user, {
           changed: () => change.resolve(),
           ended: (error) => (error === undefined ? change.resolve() : change.reject(error)),

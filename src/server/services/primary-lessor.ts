@@ -2,7 +2,6 @@
  * The lease requests that only the leader can serve, because only it has the deadlines: keep-alives, the time to live,
  * and the list with details. A follower forwards them.
  */
-import { deferred } from "../../base/deferred.ts";
 import { StoreError } from "../../base/errors.ts";
 import { compareIds, type LeaseId } from "../../base/ids.ts";
 import type { Lease } from "../../lease/lease.ts";
@@ -110,7 +109,7 @@ export class PrimaryLessorService implements RaftHostObserver {
   /** Without a leader, a retry is useless. So this waits for one, but leaves the time for an error to reach the caller. */
   async #backOff(deadline: number): Promise<void> {
     const { clock, raftHost } = this.#options;
-    const woken = deferred<void>();
+    const woken = Promise.withResolvers<void>();
     const hasLeader = raftHost.soft.leader !== undefined;
     if (!hasLeader) this.#leaderless.add(woken.resolve);
     await this.#withDeadline(woken.promise, hasLeader ? clock.now() + RETRY_MS : deadline - RETRY_MS).catch(() => {});
@@ -270,7 +269,7 @@ export class PrimaryLessorService implements RaftHostObserver {
   }
 
   #waitForRevoke(primary: Primary, lease: Lease, deadline: number): Promise<void> {
-    const ended = deferred<void>();
+    const ended = Promise.withResolvers<void>();
     const cancel = this.#expirer.onRevokeEnded(primary, lease, ended.resolve);
     return this.#withDeadline(ended.promise, deadline).finally(cancel);
   }

@@ -3,7 +3,7 @@
  * (docs/internals/design/memory.md#early-compaction). On a member that may be catching up, it also holds them until the
  * member knows that the store is really full.
  */
-import type { Waiter } from "../../base/deferred.ts";
+import type { Waiter } from "../../base/waiter.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";

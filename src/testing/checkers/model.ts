@@ -17,8 +17,7 @@ export interface ModelState {
 export const INITIAL: ModelState = { revision: 1, keys: new Map() };
 
 export type ModelResult =
-  | HistoryOpResult
-  | { readonly kind: "txn"; readonly succeeded: boolean; readonly results: readonly HistoryOpResult[] };
+  HistoryOpResult | { readonly kind: "txn"; readonly succeeded: boolean; readonly results: readonly HistoryOpResult[] };
 
 /** All changes of a transaction have the same revision (etcd-semantics 1.1). */
 export function step(

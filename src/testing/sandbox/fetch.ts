@@ -56,7 +56,7 @@ function exchange(
     request.once("response", (incoming) => {
       const { statusCode: status = 0, statusMessage: statusText = "", headersDistinct } = incoming;
       const pairs = Object.entries(headersDistinct).flatMap(([name, values = []]) =>
-        values.map((value) => [name, value]),
+        values.map((value): [string, string] => [name, value]),
       );
       let isCancelled = false;
       const stream = new ReadableStream<Uint8Array>({

@@ -1,7 +1,6 @@
 /** The cluster of a run: fixed members, or replicas with the autopilot. */
 
 import type { AutopilotSettings } from "../../autopilot/options.ts";
-import { deferred } from "../../base/deferred.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
 import { Router } from "../../client/router.ts";
@@ -68,7 +67,7 @@ export function embeddedNode(
 ): SimulatedNode {
   const { member } = embedded;
   const inner = member instanceof Lifecycle ? member : fixed(member);
-  const closed = deferred<undefined>();
+  const closed = Promise.withResolvers<undefined>();
   const release = process.keepAlive();
   const router = routerOf(process, embedded, jobWaitMs);
   const client = router.client.bind(router);

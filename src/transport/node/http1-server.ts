@@ -10,7 +10,10 @@ import { rejectAtCapacity, rejectSocket } from "./rejection.ts";
 
 /** The maximum number of pipelined requests per connection. */
 const PIPELINED_MAX = 128;
-/** The maximum number of requests that are dropped in one event loop iteration. They take memory until its end. */
+/**
+ * The maximum number of requests that are dropped in one event loop iteration. They take memory until its end. Deno
+ * reports all requests of a read, also after their connection is closed.
+ */
 const DROPPED_MAX = 4_096;
 /** The maximum number of headers in a request, as in Apache and Envoy. Each takes far more memory than its text. */
 const HEADERS_MAX = 100;
@@ -71,8 +74,7 @@ export class Http1Server {
       keepAliveTimeout: KEEP_ALIVE_MS,
       // `#onRequest` rejects a request without a host, or with an unknown `Expect`, so that our limits count it.
       requireHostHeader: false,
-      // Node.js calls this from 24.9 on. Older releases emit "upgrade" for offers of HTTP/2 too, so `#onUpgrade` checks
-      // again.
+      // Some clients (Java's) offer an upgrade to HTTP/2 with their first request. They are served over HTTP/1.1.
       shouldUpgradeCallback: isWebSocketUpgrade,
     };
     const handle = ({ socket }: IncomingMessage, work: (connection: Http1Connection) => void): void => {
@@ -139,36 +141,18 @@ export class Http1Server {
 
   #onUpgrade({ accepted, exchanges }: Http1Connection, request: IncomingMessage, head: Buffer): void {
     const { socket } = accepted;
-    // A connection may offer an upgrade with each request, and must not accumulate a listener for each.
-    socket.off("error", ignore).on("error", ignore);
+    socket.on("error", ignore);
     // A socket has one owner at a time.
     if (exchanges.size > 0) socket.destroy();
     else if (hasTooManyHeaders(request)) rejectSocket(socket, 431, TOO_MANY_HEADERS);
-    else if (!isWebSocketUpgrade(request)) this.#declineUpgrade(request, socket, head);
     else {
       this.#connections.delete(socket);
       this.#events.onWebSocket(accepted, request, head);
     }
   }
-
-  /**
-   * Some clients (Java's) offer an upgrade to HTTP/2 with their first request. Serve them over HTTP/1.1
-   * (findings/ws-refuses-requests-that-offer-http2.sh).
-   */
-  #declineUpgrade({ method, url, rawHeaders }: IncomingMessage, socket: Socket, head: Buffer): void {
-    let text = `${method} ${url} HTTP/1.1\r\n`;
-    for (let i = 0; i < rawHeaders.length; i += 2) {
-      if (!/^(upgrade|connection|http2-settings)$/i.test(rawHeaders[i]!))
-        text += `${rawHeaders[i]}: ${rawHeaders[i + 1]}\r\n`;
-    }
-    socket.unshift(Buffer.concat([Buffer.from(`${text}\r\n`, "latin1"), head]));
-    this.#server.emit("connection", socket);
-    // From now on the HTTP server reads the socket as a stream, with backpressure.
-    socket.on("data", ignore).off("data", ignore);
-  }
 }
 
-/** Returns false for a request with a body, because Node.js 26 then passes on another stream than the socket. */
+/** Returns false for a request with a body, because Node.js then passes on another stream than the socket. */
 function isWebSocketUpgrade({ headers }: IncomingMessage): boolean {
   const hasBody = headers["transfer-encoding"] !== undefined || Number(headers["content-length"] ?? 0) !== 0;
   return headers.upgrade?.toLowerCase() === "websocket" && !hasBody;

@@ -135,7 +135,7 @@ describe.each(BACKENDS)("$name", ({ open, isNative: isOwn }) => {
         }
         for (const limit of [3, 1_000]) {
           const found: [string, number][] = [];
-          for (let startAfter = ""; ; ) {
+          for (let startAfter = ""; ;) {
             const { entries, more } = await client.children(at + folder, { limit, startAfter });
             found.push(...entries.map(({ key, count }): [string, number] => [decodeUtf8(key).slice(at.length), count]));
             if (!more) break;

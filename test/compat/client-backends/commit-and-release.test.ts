@@ -1,5 +1,5 @@
 /** Faults around `commitAndRelease`, on three members of a real etcd. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { test } from "vitest";
 import { budget } from "../../support/budget.ts";
 import { programsWith, runProgram } from "../../support/commit-programs.ts";
@@ -19,9 +19,9 @@ test("each success counts once, each rejection not at all, and each holder sees 
   if (binary === undefined) return skip("needs etcd from 3.5 on, in PATH or as ETCD_BIN");
   await using cluster = await EtcdCluster.start(binary, 3);
   // A run in real time does not repeat, so shrinking would not help.
-  const parameters = { seed: testSeed(), numRuns: RUNS, unbiased: true, endOnFailure: true };
+  const parameters = { seed: testSeed(), numRuns: RUNS, plugins: [fc.unbiased()], endOnFailure: true };
   await fc.assert(
-    fc.asyncProperty(PROGRAMS, (program) => onEtcd(cluster, (target) => runProgram(target, program))),
+    fc.property(PROGRAMS, (program) => onEtcd(cluster, (target) => runProgram(target, program))),
     parameters,
   );
 }, 900_000);

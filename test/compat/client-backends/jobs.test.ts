@@ -1,5 +1,5 @@
 /** Jobs, counters and rate limits on a real etcd. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { increment, type Job, op, Queue, rateLimit } from "../../../src/index.ts";
 import { budget } from "../../support/budget.ts";
@@ -23,8 +23,8 @@ test("each job commits once or is failed, no number is given twice, and no limit
   const examples = budget([], SCRIPTS).map((strikes): [Strike[]] => [strikes]);
   // A run in real time does not repeat, so shrinking would not help.
   await fc.assert(
-    fc.asyncProperty(STRIKES, (strikes) => onEtcd(cluster, (target) => runService(target, strikes))),
-    { seed: testSeed(), numRuns: RUNS, examples, unbiased: true, endOnFailure: true },
+    fc.property(STRIKES, (strikes) => onEtcd(cluster, (target) => runService(target, strikes))),
+    { seed: testSeed(), numRuns: RUNS, examples, plugins: [fc.unbiased()], endOnFailure: true },
   );
 }, 900_000);
 

@@ -7,8 +7,9 @@
  * it runs, so a failing one can be shrunk, and replayed alone by seed and path. After a difference the stores may have
  * diverged, so the next program gets a new pair.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { isReadOnlyTxn } from "../../../src/protocol/request-table.ts";
+import { runDetailsOf } from "../../support/run-details.ts";
 import type { Normaliser } from "./normalisers.ts";
 import { Difference, Pair, type PairOptions } from "./pair.ts";
 import { type Program, programOf } from "./program.ts";
@@ -100,7 +101,7 @@ class Comparing implements Comparison {
         throw error;
       }
     };
-    const details = await fc.check(fc.asyncProperty(this.#programs, run), {
+    const details = await runDetailsOf(fc.property(this.#programs, run), {
       seed,
       numRuns: PROGRAMS_PER_ROUND,
       ...(this.#options.path === undefined ? {} : { path: this.#options.path }),

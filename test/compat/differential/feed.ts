@@ -1,5 +1,4 @@
 /** A queue of the unread messages of a watch stream. */
-import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import type { WatchMessage } from "./response.ts";
 
 /** Only catches hangs. A missing message counts as a difference. */
@@ -7,7 +6,7 @@ const TIMEOUT_MS = 60_000;
 
 export class Mailbox {
   readonly #messages: WatchMessage[] = [];
-  #reader: Deferred<WatchMessage> | undefined;
+  #reader: PromiseWithResolvers<WatchMessage> | undefined;
   #end: { readonly error: unknown } | undefined;
 
   put(message: WatchMessage): void {
@@ -29,7 +28,7 @@ export class Mailbox {
     const message = this.#messages.shift();
     if (message !== undefined) return message;
     if (this.#end !== undefined) throw this.#end.error;
-    const reader = deferred<WatchMessage>();
+    const reader = Promise.withResolvers<WatchMessage>();
     this.#reader = reader;
     const timer = setTimeout(() => this.fail(new Error("the expected message of a watch did not come")), TIMEOUT_MS);
     try {

@@ -1,5 +1,5 @@
 /** Interoperability of the etcd message codecs with another library, in both directions, in protobuf and in JSON. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, memberId, revision, term } from "../../../src/base/ids.ts";
@@ -66,9 +66,9 @@ function agree<T>(codec: Codec<T>, message: string, value: T): void {
 }
 
 describe(`the codecs agree with another library (seed ${seed})`, () => {
-  test("on every etcd request", () => {
+  test("on every etcd request", async () => {
     const seen = new Set<string>();
-    fc.assert(
+    await fc.assert(
       fc.property(anyRequest, (request) => {
         const call = calls[request.kind];
         if (call === undefined) return;
@@ -80,8 +80,8 @@ describe(`the codecs agree with another library (seed ${seed})`, () => {
     expect([...seen].sort()).toEqual(Object.keys(NAMES).sort());
   });
 
-  test("on every response", () => {
-    fc.assert(
+  test("on every response", async () => {
+    await fc.assert(
       fc.property(anyResponse, (response) => {
         const { kind } = response.result;
         const called = kind === "members" ? (response.result.member === undefined ? "memberList" : "memberAdd") : kind;
@@ -100,8 +100,8 @@ describe(`the codecs agree with another library (seed ${seed})`, () => {
     );
   });
 
-  test("on watch messages", () => {
-    fc.assert(
+  test("on watch messages", async () => {
+    await fc.assert(
       fc.property(anyWatchRequest, anyWatchResponse, (request, response) => {
         agree(WATCH.request, "WatchRequest", request);
         agree(WATCH.response, "WatchResponse", response);
@@ -149,12 +149,12 @@ describe("protobuf encoding", () => {
     expect(read).toEqual(CALLS.range.request.decode(Uint8Array.of(0x0a, 1, 0x61)));
   });
 
-  test("rejects arbitrary invalid bytes with an error code", () => {
+  test("rejects arbitrary invalid bytes with an error code", async () => {
     const codecs = [...Object.values(calls), WATCH].flatMap((call) => [
       call!.request,
       call!.response,
     ]) as Codec<unknown>[];
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.constantFrom(...codecs), (junk, codec) => {
         for (const read of [codec.decode, codec.fromJson]) {
           try {
@@ -285,7 +285,7 @@ describe("JSON", () => {
         [stream.subarray(0, cut), 0],
         [stream.subarray(cut), cut],
       ] as const) {
-        for (let at = 0; (at = ends.next(part, at)) >= 0; ) found.push(offset + at);
+        for (let at = 0; (at = ends.next(part, at)) >= 0;) found.push(offset + at);
       }
       expect(found).toEqual([12, 23]);
     }

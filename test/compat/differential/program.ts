@@ -2,7 +2,7 @@
  * Generates random programs. They use few keys, few values and revisions near the current one, so that operations
  * collide. There are at most a dozen keys, because etcd's sort is stable only up to that size.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import type {
   Compare,

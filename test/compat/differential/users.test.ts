@@ -6,7 +6,7 @@
  * @module-tag nightly
  */
 import { Agent, request as httpRequest } from "node:http";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { silent } from "../../../src/platform/log.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
@@ -280,12 +280,12 @@ test.skipIf(binary === undefined)(
   async () => {
     await using pair = new Pair(await Etcd.start(binary!, ["--bcrypt-cost", "4"]), await Quorate.start());
     await fc.assert(
-      fc.asyncProperty(fc.boolean(), fc.array(step, { maxLength: 60, size: "max" }), async (isReady, steps) => {
+      fc.property(fc.boolean(), fc.array(step, { maxLength: 60, size: "max" }), async (isReady, steps) => {
         await pair.clear();
         for (const one of isReady ? READY : []) await pair.ask(one);
         for (const one of steps) await pair.ask(one);
       }),
-      { seed, numRuns: PROGRAMS, interruptAfterTimeLimit: 200_000 },
+      { seed, numRuns: PROGRAMS, plugins: [fc.interruptAfterTimeLimit(200_000)] },
     );
   },
   600_000,

@@ -1,5 +1,5 @@
 /**
- * Unmodified third-party etcd clients against one quorate member. Each program must print the same as on etcd 3.7.4
+ * Unmodified third-party etcd clients against one quorate member. Each program must print the same as on etcd 3.7.5
  * (`expected/`, written by `npx tsx test/compat/etcd-clients/run.ts --etcd BINARY --record`). A program is skipped if
  * its tool is missing or its package registry is unreachable, or fails with `QUORATE_REQUIRE_CLIENTS=1`. jetcd and
  * Patroni run only through `npx tsx test/compat/etcd-clients/run.ts`.
@@ -49,7 +49,7 @@ function goMutex(endpoint: string, name: string): (command: "lock" | "try" | "un
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
   return async (command) => {
     child.stdin.write(`${command}\n`);
-    return (await lines.next()).value;
+    return (await lines.next()).value!;
   };
 }
 

@@ -122,7 +122,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
 
     const dir = project(node.clientUrl!);
     const there = ["Chromium"];
-    const deno = await binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.6", "deno");
+    const deno = await binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.10", "deno");
     const runtimes: [string, string | undefined, ...string[]][] = [
       ["Bun", await findBun()],
       ["Deno", deno, "run", "-A"],

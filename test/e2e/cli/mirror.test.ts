@@ -1,6 +1,5 @@
 import { expect, onTestFinished, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { prng } from "../../../src/base/prng.ts";
@@ -160,7 +159,7 @@ test("dropped connections and responses lost in leader changes leave no differen
   await fill(original, 500);
   const over = new AbortController();
   const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
-  const copied = deferred<void>();
+  const copied = Promise.withResolvers<void>();
   const mirroring = mirror(await unsteady(one), await unsteady(two), {
     ...options,
     mode: "replace",
@@ -192,7 +191,7 @@ test("mirror copies the largest values, and splits batches for a member with a s
   for (let i = 0; i < 20; i++) await from.put(`key/${i}`, "x".repeat(i % 10 === 0 ? longest - 5 : 2_000));
   const over = new AbortController();
   const options = { prefix: encodeUtf8(""), call: { signal: over.signal, timeoutMs: 5_000 }, onProgress() {} };
-  const copied = deferred<SyncCounts>();
+  const copied = Promise.withResolvers<SyncCounts>();
   const mirroring = mirror(from, to, { ...options, mode: "empty", onRetry() {}, onCopied: copied.resolve });
   expect(await Promise.race([copied.promise, mirroring])).toMatchObject({ copied: 20 });
   await from.put("key/0", "y".repeat(longest - 4));

@@ -38,7 +38,7 @@ function installed(): string {
 /** Waits until the holder has renewed its lease: then it is no longer busy with the start of its command. */
 async function renewed(client: Client): Promise<void> {
   const [lease] = (await client.lease.list()).leases;
-  for (let before = Infinity; ; ) {
+  for (let before = Infinity; ;) {
     const { ttl } = await client.lease.timeToLive(lease!);
     if (ttl > before) return;
     before = ttl;

@@ -3,7 +3,6 @@
 import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { expect, test } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { Node } from "../../../src/embed/node.ts";
 import { quorate, start } from "../../support/cli.ts";
 import { jwtKeyFile, tokenOf } from "../../support/jwt.ts";
@@ -103,7 +102,7 @@ test.for([
   ["user", "add", "a:first-secret", "--user", "root", "--password", "second-secret"],
   ["user", "add", "a", "--new-user-password=first-secret"],
 ])("`ps` shows no secret of %s %s %s", async (args) => {
-  const connected = deferred<void>();
+  const connected = Promise.withResolvers<void>();
   const at = `127.0.0.1:${await listen(createServer(() => connected.resolve()))}`;
   const patient = ["--endpoints", at, "--dial-timeout", "1m", "--command-timeout", "1m"];
   const running = start([...args.map((word) => word.replace("AT", at)), ...patient]);

@@ -8,7 +8,7 @@ import { expect, it, onTestFinished } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";
 import { openNode } from "../../support/node.ts";
 import { ROOT, run, withPackages } from "../../support/packages.ts";
-import { binaryOf, installed, nodeOf } from "../../support/registry.ts";
+import { binaryOf, installed } from "../../support/registry.ts";
 
 const LONG_TIMEOUT = { timeout: 600_000 };
 
@@ -138,9 +138,8 @@ it("the error for a bundled LevelDB, as in Next.js, names the setting to change"
 });
 
 it("Angular does not wait for an idle client", { ...LONG_TIMEOUT, tags: ["nightly"] }, async ({ skip }) => {
-  // From this release on, Node.js has the `WebSocket` of browsers.
-  const [tools, newer] = [await installed("zone.js@0.16.3"), await nodeOf("24.24.0")];
-  if (tools === undefined || newer === undefined) return skip("needs zone.js and Node.js 24 from npm's registry");
+  const tools = await installed("zone.js@0.16.4");
+  if (tools === undefined) return skip("needs zone.js from npm's registry");
   const node = await openNode();
   const dir = temporaryDir();
   withPackages(dir, "quorate");
@@ -162,5 +161,5 @@ it("Angular does not wait for an idle client", { ...LONG_TIMEOUT, tags: ["nightl
   // zone.js does not see past an `await`, so Angular's build turns each into promises.
   const supported = { "async-await": false, "async-generator": false, "for-await": false };
   await build({ stdin: { contents, resolveDir: dir }, outfile, bundle: true, format: "esm", supported });
-  expect(await run(dir, newer, "program.mjs")).toBe("it goes on\n");
+  expect(await run(dir, "node", "program.mjs")).toBe("it goes on\n");
 });

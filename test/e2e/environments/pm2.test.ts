@@ -14,7 +14,7 @@ import { temporaryDir } from "../../support/directory.ts";
 import { ROOT, run, withPackages } from "../../support/packages.ts";
 import { freeBlock } from "../../support/ports.ts";
 
-const PM2 = "pm2@7.0.4";
+const PM2 = "pm2@7.1.5";
 const WORKERS = 4;
 const RESTARTS = 10;
 /** Each user sends one request at a time. */

@@ -14,11 +14,11 @@ function run(command: string, args: readonly string[], cwd?: string) {
   return { status, signal, output: stdout + stderr };
 }
 
-it("commands run on another patch release of Node.js than the one that built them", { tags: ["nightly"] }, async ({
+it("commands run on another release of Node.js than the one that built them", { tags: ["nightly"] }, async ({
   skip,
 }) => {
-  const node = await nodeOf("20.19.5");
-  if (node === undefined) return skip("needs Node.js 20.19.5 from npm's registry");
+  const node = await nodeOf("26.0.0");
+  if (node === undefined) return skip("needs Node.js 26.0.0 from npm's registry");
   const asked = run(node, [MAIN, "get", "a", "--endpoints", "127.0.0.1:1"]);
   expect(asked).toMatchObject({ status: 2, signal: null });
   expect(asked.output).toContain("no endpoint could be reached");
@@ -30,11 +30,11 @@ it("commands run on another patch release of Node.js than the one that built the
 it("a Node.js release that is too old gets an error with the required version", { tags: ["nightly"] }, async ({
   skip,
 }) => {
-  const node = await nodeOf("18.20.8");
-  if (node === undefined) return skip("needs Node.js 18.20.8 from npm's registry");
+  const node = await nodeOf("20.19.5");
+  if (node === undefined) return skip("needs Node.js 20.19.5 from npm's registry");
   const project = temporaryDir();
   withPackages(project, "quorate");
-  const needed = /quorate needs Node\.js \^20\.19 or >=22\.12, and this is v18\.20\.8/;
+  const needed = /quorate needs Node\.js 26 or newer, and this is v20\.19\.5/;
   expect(run(node, [MAIN, "get", "a"]).output).toMatch(needed);
   expect(run(node, [MAIN, "server"]).output).toMatch(needed);
   expect(run(node, ["-e", 'require("quorate")'], project).output).toMatch(needed);

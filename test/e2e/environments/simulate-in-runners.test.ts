@@ -82,12 +82,8 @@ test("node:test runs concurrent simulations in simulated time", async () => {
   expect(await expected()).toContain('"2028-11-14T');
 });
 
-const OTHER_RELEASES = ["20.19.5", "24.24.0", "26.15.1"].filter(
-  (each) => parseInt(each, 10) !== parseInt(process.versions.node, 10),
-);
-
-test.for(OTHER_RELEASES)("Node.js %s gives the same trace", { tags: ["nightly"] }, async (version, { skip }) => {
-  const node = await nodeOf(version);
+test("the oldest supported Node.js gives the same trace", { tags: ["nightly"] }, async ({ skip }) => {
+  const node = await nodeOf("26.0.0");
   if (node === undefined) return skip("needs Node.js from npm's registry");
   expect(await inNodeTest(node)).toBe(await expected());
 });

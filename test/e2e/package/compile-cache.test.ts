@@ -5,14 +5,11 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { beforeEach, expect, it } from "vitest";
 import { MAIN, temporaryDir } from "../../support/cli.ts";
-import { nodeOf } from "../../support/registry.ts";
 
-let node: string;
 let tmp: string;
 let cache: string;
 
-beforeEach(async ({ skip }) => {
-  node = (await nodeOf("22.24.0")) ?? skip("needs Node.js 22 from npm's registry");
+beforeEach(() => {
   tmp = temporaryDir();
   cache = join(tmp, `quorate-compile-cache-${process.geteuid!()}`);
 });
@@ -20,7 +17,7 @@ beforeEach(async ({ skip }) => {
 /** Runs a command, and returns what Node.js logs about its compile cache. */
 async function command(): Promise<string> {
   const env = { TMPDIR: tmp, NODE_DEBUG_NATIVE: "COMPILE_CACHE" };
-  const { stdout, stderr } = await promisify(execFile)(node, [MAIN, "--help"], { env });
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, [MAIN, "--help"], { env });
   expect(stdout).toContain("Usage:");
   return stderr;
 }

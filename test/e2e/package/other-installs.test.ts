@@ -9,14 +9,14 @@ import { build } from "esbuild";
 import { expect, it } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";
 import { ROOT, run, withPackages } from "../../support/packages.ts";
-import { installed, nodeOf } from "../../support/registry.ts";
+import { installed } from "../../support/registry.ts";
 
 const PROGRAM = join(ROOT, "test/e2e/package/program.mjs");
 const LONG_TIMEOUT = { timeout: 600_000 };
 
 // Packages stay in zip archives, and Yarn patches Node's file functions.
 it("works when installed by Yarn with its default settings", LONG_TIMEOUT, async ({ skip }) => {
-  const tools = await installed("@yarnpkg/cli-dist@4.18.1");
+  const tools = await installed("@yarnpkg/cli-dist@4.19.0");
   if (tools === undefined) return skip("needs Yarn from npm's registry");
   const dir = temporaryDir();
   const yarn = (...args: readonly string[]) =>
@@ -42,13 +42,11 @@ it("works when installed by Yarn with its default settings", LONG_TIMEOUT, async
   const manifest = (await yarn("node", "-p", 'require.resolve("quorate/package.json")')).trim();
   const printed = await yarn("node", "program.mjs", join(dirname(manifest), "dist/cli/main.js"));
   expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
-  // This command's library is an ES module, which Node.js 20 could not `require` here.
+  // This command's library is an ES module.
   expect(await yarn("quorate", "certs", "init", "certs", "--hosts", "localhost")).toContain("ca.key");
 });
 
-it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async ({ skip }) => {
-  const node = await nodeOf("26.15.1");
-  if (node === undefined) return skip("needs Node.js 26 from npm's registry");
+it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async () => {
   const [source, dir] = [temporaryDir(), temporaryDir()];
   withPackages(source, "quorate");
   cpSync(PROGRAM, join(source, "program.mjs"));
@@ -63,7 +61,7 @@ it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async (
   });
   const output = join(dir, "program");
   writeFileSync(join(source, "sea.json"), JSON.stringify({ main, output, disableExperimentalSEAWarning: true }));
-  await run(source, node, "--build-sea", "sea.json");
+  await run(source, process.execPath, "--build-sea", "sea.json");
   mkdirSync(join(dir, "node_modules"));
   symlinkSync(join(ROOT, "node_modules/level"), join(dir, "node_modules/level"));
   // A worker thread needs the package beside the executable too.
@@ -71,9 +69,7 @@ it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async (
   expect(await run(temporaryDir(), output)).toBe(`watched built\ndata built\n${noThread}\nrestored built\n`);
 });
 
-it("works in an application that may read only its own files (`node --permission`)", LONG_TIMEOUT, async ({ skip }) => {
-  const node = await nodeOf("26.15.1");
-  if (node === undefined) return skip("needs Node.js 26 from npm's registry");
+it("works in an application that may read only its own files (`node --permission`)", LONG_TIMEOUT, async () => {
   const dir = temporaryDir();
   withPackages(dir, "quorate");
   const program = `import { connect, Node } from "quorate";
@@ -85,5 +81,5 @@ it("works in an application that may read only its own files (`node --permission
     await member.close();`;
   writeFileSync(join(dir, "program.mjs"), program);
   const rights = [ROOT, dir].map((path) => `--allow-fs-read=${path}`);
-  expect(await run(dir, node, "--permission", "--allow-net", ...rights, "program.mjs")).toBe("hello 200\n");
+  expect(await run(dir, process.execPath, "--permission", "--allow-net", ...rights, "program.mjs")).toBe("hello 200\n");
 });

@@ -106,7 +106,7 @@ it.each(["msgpackr", "msgpackr/index-no-eval"])("ignores the application's exten
 
 it("passes publint and attw", { tags: ["nightly"], timeout: 600_000 }, async ({ skip }) => {
   const file = join(project, readdirSync(project).find((name) => name.endsWith(".tgz"))!);
-  const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.5");
+  const tools = await installed("publint@0.3.25", "@arethetypeswrong/cli@0.18.6");
   if (tools === undefined) return skip("needs publint and attw from npm's registry");
   expect(await run(tools, "npx", "publint", "--strict", file)).toContain("All good");
   // `quorate/client` is an ES module only, because browsers read nothing else.
@@ -125,7 +125,7 @@ it("its declarations refer to nothing that `@internal` has removed", async () =>
 it("type-checks with a recent TypeScript, under any `types` setting", { tags: ["nightly"], timeout: 600_000 }, async ({
   skip,
 }) => {
-  const tools = await installed("typescript@7.1.2", "@types/node@26.6.12");
+  const tools = await installed("typescript@7.1.2", "@types/node@26.6.13");
   if (tools === undefined) return skip("needs typescript from npm's registry");
   const tsc = join(tools, "node_modules/.bin/tsc");
   const app = folder("compiled");
@@ -254,15 +254,12 @@ const LONG_TIMEOUT = { timeout: 600_000 };
 const optionsOf = (isInCi: boolean) => ({ ...LONG_TIMEOUT, tags: isInCi ? [] : ["nightly"] });
 
 for (const [name, find, ...words] of [
-  ["Node.js 20, which built it", async () => process.execPath],
-  ["Node.js 20.19", () => nodeOf("20.19.5")],
-  ["Node.js 22", () => nodeOf("22.24.0")],
-  ["Node.js 24", () => nodeOf("24.24.0")],
-  ["Node.js 26", () => nodeOf("26.15.1")],
+  ["The Node.js that built it", async () => process.execPath],
+  ["Node.js 26.0", () => nodeOf("26.0.0")],
   ["Bun", findBun],
-  ["Deno", () => binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.6", "deno"), "run", "-A"],
+  ["Deno", () => binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.10", "deno"), "run", "-A"],
 ] as const) {
-  const options = optionsOf(name === "Node.js 20, which built it");
+  const options = optionsOf(name === "The Node.js that built it");
   it.concurrent(`${name} runs a member, a client, a lock, a watch and the command`, options, async ({ skip }) => {
     const runtime = await find();
     if (runtime === undefined) return skip(`needs ${name} from npm's registry`);
@@ -287,8 +284,8 @@ it("a bundle needs no other package for a member in memory and a client", async 
 });
 
 const TOOLS = [
-  ...["rollup@5.0.4", "@rollup/plugin-commonjs@29.1.2", "@rollup/plugin-json@6.2.0"],
-  ...["@rollup/plugin-node-resolve@16.1.0", "webpack@5.114.1", "@vercel/ncc@0.45.0", "@vercel/nft@1.11.23"],
+  ...["rollup@5.2.1", "@rollup/plugin-commonjs@29.1.2", "@rollup/plugin-json@6.2.0"],
+  ...["@rollup/plugin-node-resolve@16.1.0", "webpack@5.114.6", "@vercel/ncc@0.45.0", "@vercel/nft@1.11.36"],
 ];
 
 for (const [tool, find, ...beside] of [

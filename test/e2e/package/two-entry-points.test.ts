@@ -5,7 +5,6 @@ import { expect, test } from "vitest";
 import { built } from "../../support/build.ts";
 import { openNode } from "../../support/node.ts";
 import { run } from "../../support/packages.ts";
-import { nodeOf } from "../../support/registry.ts";
 
 const other: typeof import("../../../src/browser.ts") = await import(
   pathToFileURL(join(built(), "client.node.mjs")).href
@@ -32,10 +31,7 @@ test("a fence of one entry point keeps its namespace in a transaction of the oth
   await expect(client.namespace("ada/").txn().if(lock.isOwner()).commit()).rejects.toThrow("outside the namespace");
 });
 
-test("the client of quorate/client takes about as much memory as that of quorate", { tags: ["nightly"] }, async ({
-  skip,
-}) => {
-  const node = (await nodeOf("24.24.0")) ?? skip("needs Node.js 24 from npm's registry");
+test("the client of quorate/client takes about as much memory as that of quorate", { tags: ["nightly"] }, async () => {
   const { clientUrl } = await openNode({ listenClientUrl: "ws://127.0.0.1:0" });
   const peakOf = async (entry: string): Promise<number> => {
     const program = `import { connect } from "./${entry}";
@@ -45,7 +41,7 @@ test("the client of quorate/client takes about as much memory as that of quorate
       await Promise.all(Array.from({ length: 100 }, read));
       console.log(process.resourceUsage().maxRSS);
       await client.close();`;
-    return Number(await run(built(), node, "--input-type=module", "-e", program));
+    return Number(await run(built(), process.execPath, "--input-type=module", "-e", program));
   };
   expect((await peakOf("client.node.mjs")) / (await peakOf("index.mjs"))).toBeLessThan(1.3);
 });

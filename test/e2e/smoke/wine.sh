@@ -3,7 +3,7 @@
 # and presses Ctrl-C in a console. It takes a few minutes, and is not part of CI.
 #
 # Needs Linux on x64, npm's registry, and these Debian packages: wine wine64 binutils-mingw-w64-x86-64.
-# `npm run test:wine -- 22.12.0` takes another release of Node.js. Default: the one that runs npm.
+# `npm run test:wine -- 26.0.0` takes another release of Node.js. Default: the one that runs npm.
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 version=${1:-$(node -p process.versions.node)}

@@ -1,6 +1,6 @@
 /** Property tests: the guarantees of locks, `stm` and watches hold under any schedule of partitions of a whole cluster. */
 import { setTimeout as sleep } from "node:timers/promises";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { op, stm, withLock } from "../../../src/index.ts";
 import { type Fault, faultSchedules, type Program, type Simulation, simulate } from "../../../src/testing/index.ts";
@@ -68,7 +68,7 @@ test.each([
     maxDurationMs: 8_000,
   });
   await fc.assert(
-    fc.asyncProperty(schedules, fc.noShrink(fc.nat()), async (faults, seed) => {
+    fc.property(schedules, fc.noShrink(fc.nat()), async (faults, seed) => {
       const [run] = await simulate((sim) => counters(sim, member), {
         faults,
         seeds: [seed],
@@ -78,6 +78,6 @@ test.each([
       });
       expect(run!.faults).toHaveLength(faults.length);
     }),
-    { seed: testSeed(), numRuns: RUNS, unbiased: true },
+    { seed: testSeed(), numRuns: RUNS, plugins: [fc.unbiased()] },
   );
 });

@@ -339,7 +339,7 @@ export class Nemesis {
       }
       case "flapping links": {
         begin(name);
-        for (let left = durationMs; left > 0 && !this.#stopping; ) {
+        for (let left = durationMs; left > 0 && !this.#stopping;) {
           const away = 20 + random() * 300;
           partitionBetween([name], others(name));
           await this.#wait(away);

@@ -69,7 +69,7 @@ export class Deployment {
     const { crashAfterMs, graceMs } = pod.release;
     const exists = (): boolean => this.#pods.includes(pod);
     const wait = async (ms: number): Promise<boolean> => {
-      for (const end = performance.now() + ms; exists() && performance.now() < end; ) await sleep(50);
+      for (const end = performance.now() + ms; exists() && performance.now() < end;) await sleep(50);
       return exists();
     };
     for (let backoffMs = 0; await wait(backoffMs); backoffMs = Math.max(10_000, 2 * backoffMs)) {

@@ -6,7 +6,6 @@ import { gaplessSince, restorable } from "../../../src/backup/chain.ts";
 import { decodeLogObject, encodeLogObject } from "../../../src/backup/log-object.ts";
 import { BACKUPS, MARKERS, nameOf } from "../../../src/backup/names.ts";
 import { concatBytes, decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { VERSION } from "../../../src/base/version.ts";
 import { describeBackups } from "../../../src/health/backup.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
@@ -385,7 +384,7 @@ test("a quiet cluster merges its log objects, and a reader that they overtake re
   await write(5);
   const catalog = new Catalog(world.host("reader").boot(), world.backupTarget.through(world.clock));
   const [state] = backupsOf(rig);
-  const merged = deferred<void>();
+  const merged = Promise.withResolvers<void>();
   const reading = catalog.readChain(state!, async ({ base, log }) => {
     await merged.promise;
     const indexes: number[] = [base.index];

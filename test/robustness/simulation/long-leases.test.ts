@@ -65,7 +65,7 @@ class Leases {
 
   async runFor(ms: number): Promise<void> {
     const { world, replicas } = this.#rig;
-    for (const end = this.#now + ms; this.#now < end; ) {
+    for (const end = this.#now + ms; this.#now < end;) {
       await world.runFor(POLL_MS);
       const { lessor } = replicas.get(replicas.leader!).autopilot.member!.raftHost.machine;
       for (const lease of this.#live) {

@@ -1,6 +1,5 @@
 /** A voter outlives the replicas that join and leave beside it, as with an autoscaler, on virtual time. */
 import { expect, test } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { memberId, NO_CLUSTER } from "../../../src/base/ids.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { encodeHello } from "../../../src/raft-host/bootstrap/hello.ts";
@@ -29,7 +28,7 @@ async function visitBriefly({ world, replicas }: Rig, number: number): Promise<v
     deadline,
     SYSTEM_USER,
   );
-  const up = deferred<void>();
+  const up = Promise.withResolvers<void>();
   const mesh = new PeerMesh({
     ...world.host("visitor").boot(),
     self: { id, clusterId: raftHost.peerClusterId, incarnation: 1 },

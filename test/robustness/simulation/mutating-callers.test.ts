@@ -2,7 +2,7 @@
  * Runs the same requests twice through in-process clients: once normally, and once by a caller that mutates, reuses and
  * transfers all arguments and results. The two runs must be indistinguishable.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, memberId } from "../../../src/base/ids.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
@@ -110,7 +110,7 @@ async function run(
 
 test(`mutating arguments and results has no effect on the cluster (seed ${seed})`, async () => {
   await fc.assert(
-    fc.asyncProperty(program, async (steps) => {
+    fc.property(program, async (steps) => {
       const careful = await run(steps, false);
       const careless = await run(steps, true);
       expect(careless).toEqual(careful);

@@ -1,7 +1,6 @@
 /** `withShards` on virtual time. test/unit/concurrency/shards.test.ts has the quick tests, and test/e2e/share-out-work.test.ts real replicas. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { encodeRegistration } from "../../../src/concurrency/shard-assignment.ts";
 import { lockStatus, op } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
@@ -208,7 +207,7 @@ test.for(["abort", "close", "error of the list"])(
   "at the %s, it waits for its function, and leaves nothing",
   async (end) => {
     const { stage, observer, start, runFor } = await openShards();
-    const [done, error] = [deferred<void>(), new Error("the database is down")];
+    const [done, error] = [Promise.withResolvers<void>(), new Error("the database is down")];
     const replica = await start(["a"], () => done.promise);
     await runFor(1_000);
     if (end === "abort") replica.stop();
@@ -273,7 +272,7 @@ const advance: Work = async (shard, { isOwner, signal }, client) => {
 
 test("no cursor skips or goes back, and three TTLs after the last change, the listed shards run once, and evenly", async () => {
   const STEPS = fc.array(STEP, { minLength: 1, maxLength: 12 });
-  const property = fc.asyncProperty(fc.nat(), STEPS, fc.nat(12), async (seed, steps, count) => {
+  const property = fc.property(fc.nat(), STEPS, fc.nat(12), async (seed, steps, count) => {
     const { stage, observer, start, runningShards, loadsOf, runFor } = await openShards(seed);
     const live = [await start(named(3), advance), await start(named(4), advance)];
     for (const { action, which, list, ms } of steps) {

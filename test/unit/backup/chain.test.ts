@@ -1,5 +1,5 @@
 /** Chains and retention, by the names of the objects alone. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   chainAt,
@@ -119,14 +119,14 @@ describe("retention", () => {
     }
   });
 
-  test("never deletes a newer object or breaks the chain of one that stays, whatever the clocks say", () => {
+  test("never deletes a newer object or breaks the chain of one that stays, whatever the clocks say", async () => {
     const step = fc.record({ isSnapshot: fc.boolean(), hour: fc.nat(100), bytes: fc.constantFrom(100, 400 << 20) });
     const options = fc.record({
       keepLast: fc.integer({ min: 1, max: 3 }),
       keepHourly: fc.nat(3),
       keepDaily: fc.nat(3),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 30, size: "max" }), fc.nat(), options, (steps, pick, kept) => {
         const objects = steps.flatMap(({ isSnapshot, hour, bytes }, at) => {
           const more = { time: hour * HOUR };

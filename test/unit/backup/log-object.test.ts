@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { decodeLogObject, ENTRY_HEADER_BYTES, encodeLogObject } from "../../../src/backup/log-object.ts";
 import { LogTail, type TailEntry } from "../../../src/backup/log-tail.ts";
@@ -74,9 +74,9 @@ test.each([
   expect(tail.entriesAfter(147, 1.5 * data.length).map(({ index }) => index)).toEqual([148, 149]);
 });
 
-test("a tail returns the entries that it got, whatever their sizes are", () => {
+test("a tail returns the entries that it got, whatever their sizes are", async () => {
   const size = fc.constantFrom(0, 1, 300, 30_000, 65_500, 65_501, 1 << 20, 5 << 20);
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(size, { minLength: 1, maxLength: 20 }), fc.nat(20), (sizes, sealedAt) => {
       const tail = new LogTail(2, 0, true, 32 << 20);
       const pushed = sizes.map((size, at) => ({

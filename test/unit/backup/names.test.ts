@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { parseMoment } from "../../../src/backup/moment.ts";
 import { decodeMarker, encodeMarker, nameOf, newerFormatIn, positionOf } from "../../../src/backup/names.ts";
@@ -19,8 +19,8 @@ const backup = fc.oneof(
   fc.record({ ...position, log: fc.record({ after: number, bytes: number }) }),
 );
 
-test("a name gives its position back, and other objects have none", () => {
-  fc.assert(fc.property(backup, (each) => void expect(positionOf(nameOf(each))).toEqual({ ...each })));
+test("a name gives its position back, and other objects have none", async () => {
+  await fc.assert(fc.property(backup, (each) => void expect(positionOf(nameOf(each))).toEqual({ ...each })));
   for (const name of ["notes.txt", "g1-t2-i3-r4-5.snap.part", "g01-t2-i3-r4-5.snap", "g1-t2-i3-r4-5.log"]) {
     expect(positionOf(`backups/${name}`)).toBeUndefined();
   }
@@ -44,9 +44,9 @@ test("only its exact name announces a later format", () => {
   expect(newerFormatIn([...names, "backups/format-10", "backups/format-3"]), FROZEN).toBe(10);
 });
 
-test("a moment is a revision, or a time with its zone", () => {
+test("a moment is a revision, or a time with its zone", async () => {
   const date = fc.date({ min: new Date(0), max: new Date("2500-01-01T00:00:00Z"), noInvalidDate: true });
-  fc.assert(
+  await fc.assert(
     fc.property(date, (each) => void expect(parseMoment(each.toISOString())).toEqual({ time: each.getTime() })),
   );
   expect(parseMoment("2026-12-28 10:30+01:00")).toEqual({ time: Date.parse("2026-12-28T09:30:00Z") });

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
   compareBytes,
@@ -21,8 +21,8 @@ const seed = testSeed();
 const bytes = fc.uint8Array({ maxLength: 40 });
 
 describe(`bytes (seed ${seed})`, () => {
-  test("compare as Node's Buffer does", () => {
-    fc.assert(
+  test("compare as Node's Buffer does", async () => {
+    await fc.assert(
       fc.property(bytes, bytes, (a, b) => {
         expect(Math.sign(compareBytes(a, b))).toBe(Buffer.compare(a, b));
         expect(equalBytes(a, b)).toBe(Buffer.compare(a, b) === 0);
@@ -34,8 +34,8 @@ describe(`bytes (seed ${seed})`, () => {
     expect(compareBytes(Uint8Array.of(0x80), Uint8Array.of(0x7f))).toBeGreaterThan(0);
   });
 
-  test("byte strings are the same bytes, in the same order, at any length", () => {
-    fc.assert(
+  test("byte strings are the same bytes, in the same order, at any length", async () => {
+    await fc.assert(
       fc.property(bytes, bytes, (a, b) => {
         expect(fromByteString(toByteString(a))).toEqual(a);
         const [x, y] = [toByteString(a), toByteString(b)];
@@ -47,8 +47,8 @@ describe(`bytes (seed ${seed})`, () => {
     expect(fromByteString(toByteString(long))).toEqual(long);
   });
 
-  test("concatenate", () => {
-    fc.assert(
+  test("concatenate", async () => {
+    await fc.assert(
       fc.property(fc.array(bytes), (parts) => {
         expect(Buffer.from(concatBytes(parts)).equals(Buffer.concat(parts))).toBe(true);
       }),
@@ -71,9 +71,9 @@ describe(`bytes (seed ${seed})`, () => {
     expect(encodeUtf8("é")).toEqual(Uint8Array.of(0xc3, 0xa9));
   });
 
-  test("counters are unsigned 64-bit big-endian, and rejected above 2^53 - 1", () => {
+  test("counters are unsigned 64-bit big-endian, and rejected above 2^53 - 1", async () => {
     const place = new Uint8Array(10);
-    fc.assert(
+    await fc.assert(
       fc.property(fc.maxSafeNat(), (n) => {
         writeCounter(place, 1, n);
         expect(readCounter(viewOf(place), 1)).toBe(n);

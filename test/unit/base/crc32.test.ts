@@ -1,5 +1,5 @@
 import { crc32 as zlibCrc32 } from "node:zlib";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { crc32 } from "../../../src/base/crc32.ts";
@@ -30,8 +30,8 @@ describe(`CRC-32 (seed ${seed})`, () => {
     expect([crc32(new Uint8Array(0)), crc32c(new Uint8Array(0))]).toEqual([0, 0]);
   });
 
-  test("matches zlib and the bitwise definition", () => {
-    fc.assert(
+  test("matches zlib and the bitwise definition", async () => {
+    await fc.assert(
       fc.property(bytes, fc.nat(12), (data, skipped) => {
         const some = data.subarray(Math.min(skipped, data.length));
         expect(crc32(some)).toBe(zlibCrc32(some));
@@ -41,8 +41,8 @@ describe(`CRC-32 (seed ${seed})`, () => {
     );
   });
 
-  test("can be computed incrementally", () => {
-    fc.assert(
+  test("can be computed incrementally", async () => {
+    await fc.assert(
       fc.property(bytes, bytes, (a, b) => {
         const whole = Uint8Array.from([...a, ...b]);
         expect(crc32(b, crc32(a))).toBe(crc32(whole));

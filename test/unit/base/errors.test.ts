@@ -1,7 +1,6 @@
 import { inspect } from "node:util";
 import { describe, expect, test } from "vitest";
 import { fail, InvariantError } from "../../../src/base/assert.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { ERRORS, type ErrorCode, forCaller, StoreError, stackOf } from "../../../src/base/errors.ts";
 import { decodeError, encodeError } from "../../../src/protocol/codec.ts";
 
@@ -93,11 +92,11 @@ describe("invariants", () => {
 
 describe("deferred", () => {
   test("exposes the promise with resolve and reject", async () => {
-    const kept = deferred<number>();
+    const kept = Promise.withResolvers<number>();
     kept.resolve(5);
     kept.reject(new Error("too late"));
     expect(await kept.promise).toBe(5);
-    const broken = deferred<number>();
+    const broken = Promise.withResolvers<number>();
     broken.reject(new Error("no"));
     await expect(broken.promise).rejects.toThrow("no");
   });

@@ -1,12 +1,12 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { LinkedList } from "../../../src/base/linked-list.ts";
 
-test("behaves like a Set, also if visitors remove values", () => {
+test("behaves like a Set, also if visitors remove values", async () => {
   const steps = fc.array(fc.record({ removes: fc.option(fc.nat(20), { freq: 2 }), visitRemoves: fc.nat(20) }), {
     maxLength: 30,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(steps, (all) => {
       const list = new LinkedList<number>();
       const model = new Set<number>();

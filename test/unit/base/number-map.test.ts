@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { NumberMap } from "../../../src/base/number-map.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -18,8 +18,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 );
 
 describe("NumberMap", () => {
-  test("behaves like a Map", () => {
-    fc.assert(
+  test("behaves like a Map", async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 400 }), (steps) => {
         const map = new NumberMap<{ readonly n: number }>();
         const model = new Map<number, { readonly n: number }>();

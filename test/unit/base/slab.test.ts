@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Slab } from "../../../src/base/slab.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -6,8 +6,8 @@ import { testSeed } from "../../support/seed.ts";
 const seed = testSeed();
 
 describe("Slab", () => {
-  test(`allocations are zeroed and never overlap (seed ${seed})`, () => {
-    fc.assert(
+  test(`allocations are zeroed and never overlap (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(fc.oneof(fc.nat(300), fc.nat(9_000)), { maxLength: 400 }), (sizes) => {
         const slab = new Slab();
         const cuts = sizes.map((size, i) => {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -162,8 +162,8 @@ test.each([
 });
 
 describe(`Go's quotes (seed ${testSeed()})`, () => {
-  test("unquote undoes quote, for any bytes", () => {
-    fc.assert(
+  test("unquote undoes quote, for any bytes", async () => {
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array({ maxLength: 50 }), fc.string({ unit: "binary" }).map(b)), (value) => {
         const quoted = quote(value);
         expect(quoted).toMatch(/^"[\p{L}\p{M}\p{N}\p{P}\p{S} ]*"$/u);
@@ -173,7 +173,7 @@ describe(`Go's quotes (seed ${testSeed()})`, () => {
     );
   });
 
-  test("any line is parsed or rejected with a one-line error", () => {
+  test("any line is parsed or rejected with a one-line error", async () => {
     const word = fc.constantFrom(
       ...[
         "put",
@@ -194,7 +194,7 @@ describe(`Go's quotes (seed ${testSeed()})`, () => {
         "\ud800",
       ],
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(word, { maxLength: 12 }).map((words) => words.join("")),
         (line) => {

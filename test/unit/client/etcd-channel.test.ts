@@ -1,10 +1,9 @@
 /** The channel to etcd, against a server that sends malformed responses or goes silent. */
 import { createServer as createHttpServer } from "node:http";
-import { createServer } from "node:http2";
+import { createServer, type ServerHttp2Stream } from "node:http2";
 import { createServer as createTcpServer } from "node:net";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { type ClusterId, type MemberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import { mayReconnect } from "../../../src/client/endpoints.ts";
 import { openEtcdChannel } from "../../../src/client/etcd/channel.ts";
@@ -36,7 +35,7 @@ const message = (body: readonly number[], flags = 0): Uint8Array => Uint8Array.o
 /** A channel to a server that reports its status, and responds to everything else with `answer`. */
 async function channelTo(answer: Uint8Array, credentials?: { name: string; password: string }): Promise<ClientChannel> {
   const server = createServer();
-  server.on("stream", (stream, headers) => {
+  server.on("stream", (stream: ServerHttp2Stream, headers) => {
     stream.on("error", () => {});
     stream.respond({ ":status": 200, "content-type": "application/grpc" }, { waitForTrailers: true });
     stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
@@ -114,8 +113,8 @@ test.each([
   ["a server without /version", ETCD_VERSION, undefined, true],
 ])("a watch asks only for the fragments that the server may need: %s", async (_, version, body, fragment) => {
   const status = [...STATUS, 18, version.length, ...encodeUtf8(version)];
-  const created = deferred<Uint8Array>();
-  const grpc = createServer().on("stream", (stream, headers) => {
+  const created = Promise.withResolvers<Uint8Array>();
+  const grpc = createServer().on("stream", (stream: ServerHttp2Stream, headers) => {
     stream.on("error", () => {});
     stream.respond({ ":status": 200, "content-type": "application/grpc" }, { waitForTrailers: true });
     stream.on("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { clusterId, memberId, NO_LEASE, revision, term } from "../../../src/base/ids.ts";
@@ -31,14 +31,14 @@ function deframe(bytes: Uint8Array, chunkBytes: number): { response: WireWatchRe
   return received;
 }
 
-test("the fragments add up to the responses, however the bytes arrive", () => {
+test("the fragments add up to the responses, however the bytes arrive", async () => {
   const size = fc.oneof(
     fc.nat(200),
     fc.nat(FRAGMENT_BYTES + 1_000),
     fc.integer({ min: FRAGMENT_BYTES - 60, max: FRAGMENT_BYTES }),
   );
   const responses = fc.array(fc.array(size, { maxLength: 4 }), { maxLength: 3 });
-  fc.assert(
+  await fc.assert(
     fc.property(responses, fc.integer({ min: 1_000, max: 4 * FRAGMENT_BYTES }), (sizes, chunkBytes) => {
       const frames = sizes.map((each, watchId) => frameOf(each, watchId));
       const joined: Uint8Array[] = [];

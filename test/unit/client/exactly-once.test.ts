@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { ERRORS, type ErrorCode, type Outcome, StoreError, type StoreErrorOptions } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -375,8 +375,8 @@ describe("registrations", () => {
     expect(rig.writes.map(({ operation }) => operation.clientId)).toEqual([101, 102, 102]);
   });
 
-  test(`sequence numbers are unique, and the lowest never passes a pending call (seed ${seed})`, () => {
-    fc.assert(
+  test(`sequence numbers are unique, and the lowest never passes a pending call (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(fc.oneof(fc.constant("take" as const), fc.nat(2_000)), { maxLength: 3_000 }), (moves) => {
         const registration = new Registration(5);
         const open: ClientOperation[] = [];

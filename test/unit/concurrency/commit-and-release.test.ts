@@ -1,5 +1,4 @@
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { undecodableResponse } from "../../../src/client/etcd/status.ts";
@@ -179,7 +178,7 @@ describe("the release never overtakes the write", () => {
     const lock = await stage.settle(acquireLock(client, "locks/a", { ttl: 2 }));
     const next = withLock(other.client, "locks/a", () => other.client.getText("a"));
     interceptTxn(client, (send) => sleep(stage.world.clock, 6_000).then(send));
-    const ended = deferred<unknown>();
+    const ended = Promise.withResolvers<unknown>();
     lock.signal.addEventListener("abort", () => ended.resolve(end(lock, client)));
     await stage.settle(Promise.all([lock.commitAndRelease(op.put("a", "1")), ended.promise]));
     expect(await stage.settle(next)).toBe("1");

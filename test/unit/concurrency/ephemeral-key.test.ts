@@ -1,6 +1,5 @@
 import { expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
@@ -111,7 +110,7 @@ test("a value that is set during an outage does not put the key on the lost leas
   const here = await stage.settle(putEphemeral(client, "services/7", "a:1", { ttl: 3 }));
   const read = async () => (await stage.settle(client.get("services/7"))).kvs[0];
   const before = (await read())!.lease;
-  const isBack = deferred<void>();
+  const isBack = Promise.withResolvers<void>();
   const request = client.request.bind(client);
   vi.spyOn(client, "request").mockImplementation(async (sent, options) => {
     const put = sent.kind === "txn" ? sent.success[0] : undefined;
@@ -123,7 +122,7 @@ test("a value that is set during an outage does not put the key on the lost leas
   await stage.world.runFor(4_000);
   for (const name of stage.cluster.names) stage.cluster.start(name);
   // A new leader gives each lease its full TTL again, so the lost lease still exists.
-  for (let lease: unknown = before; lease === before; ) {
+  for (let lease: unknown = before; lease === before;) {
     await stage.world.runFor(50);
     lease = (await read())?.lease;
   }
@@ -231,7 +230,7 @@ test.each(["grant", "put"])("a full store at the %s delays a later registration,
   const register = (key: string) => stage.settle(putEphemeral(client, key, "a:1"));
   const [kept, closed] = [await register("services/7"), await register("services/8")];
   const deleteKeys = () => stage.settle(client.delete("services/", { prefix: true }));
-  const isFull = deferred<void>();
+  const isFull = Promise.withResolvers<void>();
   if (step === "put") {
     // The new leases are granted before the store fills.
     const get = client.get.bind(client);

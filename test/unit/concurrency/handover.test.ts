@@ -1,7 +1,6 @@
 /** A lock takes two commits, and a handover takes one. The member tells the next waiter that it is its turn. */
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
@@ -249,7 +248,7 @@ describe("a long queue", () => {
 
   test("a view that misses a key fails its waiters, and throws nothing at its watch", async () => {
     const { client } = await member();
-    const opened = deferred<QueueReceiver>();
+    const opened = Promise.withResolvers<QueueReceiver>();
     const closeWatch = vi.fn();
     const views = new QueueViews({
       clock: client.host.clock,
@@ -304,7 +303,7 @@ describe("a notice", () => {
     const stage = await Stage.open(547);
     const [{ client }, { client: operator }] = [await stage.client(), await stage.client()];
     const holder = await stage.settle(acquireLock(operator, "jobs"));
-    const late = deferred<void>();
+    const late = Promise.withResolvers<void>();
     intercept(client, "awaitTurn", async (send) => Promise.all([send(), late.promise]));
     const waiting = acquireLock(client, "jobs", { ttl: 9 });
     await stage.world.runFor(500);

@@ -1,5 +1,4 @@
 import { describe, expect, test, vi } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { op } from "../../../src/client/txn.ts";
 import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
@@ -274,7 +273,7 @@ describe("withLeadership", () => {
     const warnings: string[] = [];
     const log = { debug() {}, info() {}, error() {}, warn: (_: object, text: string) => void warnings.push(text) };
     const client = (await openNode({ log })).client();
-    const allLead = deferred<void>();
+    const allLead = Promise.withResolvers<void>();
     const deleted = allLead.promise.then(() => client.delete("jobs/", { prefix: true }));
     let runs = 0;
     const job = async (): Promise<void> => {

@@ -1,5 +1,5 @@
 /** Programs that take their locks in one global order: nested, with several names in one call, or by trying. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -323,6 +323,10 @@ async function run(tasks: readonly Task[], permits: number, seed: number): Promi
 
 test("no program hangs, no refusal lacks a holder or a waiter, and the tokens rise across all calls", async () => {
   const programs = fc.array(task, { minLength: 2, maxLength: 8, size: "max" });
-  const property = fc.asyncProperty(programs, fc.constantFrom(2, Infinity), fc.noShrink(fc.nat(1_000)), run);
-  await fc.assert(property, { seed: testSeed(), numRuns: Number(process.env.QUORATE_RUNS || 30), unbiased: true });
+  const property = fc.property(programs, fc.constantFrom(2, Infinity), fc.noShrink(fc.nat(1_000)), run);
+  await fc.assert(property, {
+    seed: testSeed(),
+    numRuns: Number(process.env.QUORATE_RUNS || 30),
+    plugins: [fc.unbiased()],
+  });
 });

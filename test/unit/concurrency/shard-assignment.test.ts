@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { encodeUtf8, toHex } from "../../../src/base/bytes.ts";
 import {
@@ -74,16 +74,16 @@ function modelOf(replicas: readonly RegisteredReplica[]): Map<string, string> {
   return found;
 }
 
-test("the owners are those of the model, for any lists", () => {
+test("the owners are those of the model, for any lists", async () => {
   const STATE = fc.record({ shards: fc.subarray(SHARDS), isSettled: fc.boolean() });
   const property = fc.property(IDS, fc.array(STATE, { minLength: 8, maxLength: 8 }), (ids, states) => {
     const replicas = ids.map((id, i) => replica(id, states[i]!.isSettled ? [id] : [], states[i]!.shards));
     expect(resultOf(assign(replicas))).toEqual(modelOf(replicas));
   });
-  fc.assert(property, { numRuns: budget(100, 5_000), seed: testSeed() });
+  await fc.assert(property, { numRuns: budget(100, 5_000), seed: testSeed() });
 });
 
-test("with equal lists, no replica exceeds the bound, or idles", () => {
+test("with equal lists, no replica exceeds the bound, or idles", async () => {
   const property = fc.property(IDS, fc.nat(70), (ids, count) => {
     const found = [...resultOf(assign(ids.map((id) => replica(id, [], named(count))))).values()];
     expect(found).toHaveLength(count);
@@ -92,7 +92,7 @@ test("with equal lists, no replica exceeds the bound, or idles", () => {
       count,
     );
   });
-  fc.assert(property, { numRuns: budget(200, 10_000), seed: testSeed() });
+  await fc.assert(property, { numRuns: budget(200, 10_000), seed: testSeed() });
 });
 
 test("a registration may have unknown fields, but no other version or shape", () => {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { SHARDS_MAX, shardsOf, usableShardsOf } from "../../../src/concurrency/shard-list.ts";
 import { budget } from "../../support/budget.ts";
@@ -12,7 +12,7 @@ test("duplicates do not count for the limit of a list", () => {
   expect(resultOf(usableShardsOf([...full, ...full]))).toEqual({ shards: new Set(full) });
 });
 
-test("a list that is too long keeps its shortest names, whatever its order", () => {
+test("a list that is too long keeps its shortest names, whatever its order", async () => {
   const property = fc.property(fc.integer({ min: 4_097, max: 7_000 }), fc.nat(150), fc.nat(), (count, padding, at) => {
     const names = named(count).map((name, i) => name + "é".repeat(i % (padding + 1)));
     const sizeOf = (name: string): number => Buffer.byteLength(name) + 2;
@@ -28,5 +28,5 @@ test("a list that is too long keeps its shortest names, whatever its order", () 
       expect(exceeded).toContain("a list can have");
     }
   });
-  fc.assert(property, { numRuns: budget(4, 100), seed: testSeed() });
+  await fc.assert(property, { numRuns: budget(4, 100), seed: testSeed() });
 });

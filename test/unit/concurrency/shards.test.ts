@@ -1,7 +1,6 @@
 /** The quick tests of `withShards`. test/robustness/simulation/shards.test.ts has deploys and faults. */
 import { getEventListeners } from "node:events";
 import { expect, test } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { SHARDS_MAX } from "../../../src/concurrency/shard-list.ts";
 import { op, withShards } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
@@ -33,7 +32,7 @@ test("a shard that returns while its function stops gets an owner", async () => 
 
 test("a function that ignores its signal keeps its lock, gets a warning, and does not run twice", async () => {
   const { runs, warnings, start, runFor } = await openShards();
-  const done = deferred<void>();
+  const done = Promise.withResolvers<void>();
   const replica = await start(["a"], () => done.promise);
   await runFor(1_000);
   replica.setList([]);

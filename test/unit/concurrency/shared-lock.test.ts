@@ -1,6 +1,5 @@
 import { hostname } from "node:os";
 import { describe, expect, test, vi } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import type { ClientView } from "../../../src/client/namespace.ts";
 import { op } from "../../../src/client/txn.ts";
 import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/lock.ts";
@@ -78,7 +77,7 @@ describe("a semaphore", () => {
     const { client, asked } = await member();
     const holder = await acquireSemaphore(client, "s", 1);
     const request = client.request.bind(client);
-    const [isRead, mayRespond] = [deferred<void>(), deferred<void>()];
+    const [isRead, mayRespond] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const spy = vi.spyOn(client, "request").mockImplementation(async (sent, options) => {
       const response = await request(sent, options);
       if (sent.kind !== "range") return response;

@@ -1,6 +1,5 @@
 /** Each call that takes a timeout or a signal returns on time during an outage, and cleans up afterwards. */
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import {
   acquireLock,
   type Client,
@@ -92,7 +91,7 @@ describe.each(["ws:", "http:"])("over %s", (scheme) => {
   ])("%o ends on time if its function %s for an abort", async (call, how) => {
     const { stage, client, setOutage } = await open();
     const abort = new AbortController();
-    const isRunning = deferred<void>();
+    const isRunning = Promise.withResolvers<void>();
     const job = ({ signal }: { readonly signal: AbortSignal }): Promise<void> => {
       isRunning.resolve();
       return new Promise((resolve, reject) =>

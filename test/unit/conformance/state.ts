@@ -40,7 +40,7 @@ async function chunksOf(state: StateBackend, session = SESSION, acceptsBlocks = 
 function rechunked(chunks: readonly Uint8Array[], change: (records: Uint8Array[]) => Uint8Array[]): Uint8Array[] {
   const stream = Buffer.concat(chunks.slice(0, -1).map((chunk) => chunk.subarray(24)));
   const records: Uint8Array[] = [];
-  for (let from = 0; from < stream.length; ) {
+  for (let from = 0; from < stream.length;) {
     const end = from + 8 + stream.readUInt32BE(from) + stream.readUInt32BE(from + 4);
     records.push(stream.subarray(from, end));
     from = end;

@@ -1,6 +1,6 @@
 /** Checks `children` against a naive model: take all keys, truncate their names, sort. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { checkChildren } from "../../../src/kv/validate.ts";
 import { childrenSpan } from "../../../src/protocol/folders.ts";
@@ -49,8 +49,8 @@ function read(member: Member, request: Asked, steps = 1_000): ChildrenResult {
 }
 
 describe("children", () => {
-  test(`lists the model's folders and keys at each revision, page by page (seed ${seed})`, () => {
-    fc.assert(
+  test(`lists the model's folders and keys at each revision, page by page (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(name, fc.boolean()), { maxLength: 40, size: "max" }),
         fc.oneof(fc.constant(""), name),
@@ -73,7 +73,7 @@ describe("children", () => {
             const request = { prefix: bytes(prefix), separator: bytes(separator), revision };
             expect(shown(read(member, request, steps))).toEqual(expected);
             const paged: Shown[] = [];
-            for (let more = true; more; ) {
+            for (let more = true; more;) {
               const last = paged.at(-1);
               const page = read(member, { ...request, limit, startAfter: bytes(last?.key ?? "") }, steps);
               expect(page.entries.length).toBeLessThanOrEqual(limit);

@@ -1,6 +1,6 @@
 /** Checks HashKV against etcd's own responses and against the definition. The model checks it on random programs. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import { writeKeyValue, writeRecordKey } from "../../../src/kv/hash-kv.ts";
@@ -69,14 +69,14 @@ describe("hashKv", () => {
     expect(hashAt(member)).toBe(1762963974);
   });
 
-  test(`matches the definition for a few keys that are created and deleted (seed ${seed})`, () => {
+  test(`matches the definition for a few keys that are created and deleted (seed ${seed})`, async () => {
     const key = fc.constantFrom("a", "b").map(bytes);
     const step: fc.Arbitrary<Request> = fc.oneof(
       fc.record({ kind: fc.constant("put" as const), key, value: fc.constant(bytes("v")) }),
       fc.record({ kind: fc.constant("deleteRange" as const), key }),
       fc.record({ kind: fc.constant("compact" as const), revision: fc.integer({ min: 2, max: 12 }) }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 20, size: "max" }), fc.nat({ max: 5 }), (steps, drops) => {
         const member = new Member();
         const model = new Model();

@@ -3,7 +3,7 @@
  *
  * @module-tag slow
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { KeyIndex, NO_KEY } from "../../../src/kv/key-index.ts";
@@ -51,7 +51,7 @@ function restarted(old: KeyIndex, upTo: number): KeyIndex {
   return keys;
 }
 
-test(`counts and pages agree with a scan of all keys, at every revision (seed ${seed})`, () => {
+test(`counts and pages agree with a scan of all keys, at every revision (seed ${seed})`, async () => {
   const property = fc.property(fc.array(fc.tuple(step, query), { minLength: 4, maxLength: 12 }), (steps) => {
     let keys = new KeyIndex(new Uint8Array(8));
     let [main, compacted] = [1, 1];
@@ -88,7 +88,7 @@ test(`counts and pages agree with a scan of all keys, at every revision (seed ${
       ).toBe(live.join());
     }
   });
-  fc.assert(property, { seed, numRuns: 60 });
+  await fc.assert(property, { seed, numRuns: 60 });
 });
 
 test("pages of any size find the few live keys among many deleted ones, in order", () => {

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { RecordList } from "../../../src/kv/record-list.ts";
 import { type Budget, runSlice, type Slices } from "../../../src/kv/time-slicing.ts";
@@ -15,10 +15,10 @@ function finish<T>(start: (budget: Budget) => Slices<T>, steps: number): { resul
   }
 }
 
-test("orders any revisions, in slices of any size", () => {
+test("orders any revisions, in slices of any size", async () => {
   const main = fc.oneof(fc.nat(3), fc.nat(70_000), fc.maxSafeNat());
   const revisions = fc.array(fc.tuple(main, fc.oneof(fc.nat(3), fc.nat())), { maxLength: 600, size: "max" });
-  fc.assert(
+  await fc.assert(
     fc.property(revisions, fc.integer({ min: 1, max: 50 }), (all, steps) => {
       const list = new RecordList();
       for (const [main, sub] of all) list.add(main, sub, 1);

@@ -1,6 +1,6 @@
 /** Checks the store against the reference model on random programs, and checks properties that need no model. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
 import type { Request, RequestOp } from "../../../src/protocol/requests.ts";
@@ -13,9 +13,9 @@ import { Model } from "./model.ts";
 const seed = testSeed();
 
 describe("Store", () => {
-  test(`matches the model on every program, across compactions and restarts (seed ${seed})`, () => {
+  test(`matches the model on every program, across compactions and restarts (seed ${seed})`, async () => {
     const seen = new Set<string>();
-    fc.assert(
+    await fc.assert(
       fc.property(program, fc.integer(), (requests, chance) => {
         const random = prng(chance);
         const member = new Member();
@@ -67,8 +67,8 @@ describe("Store", () => {
     }
   });
 
-  test(`a read at an old revision never changes (seed ${seed})`, () => {
-    fc.assert(
+  test(`a read at an old revision never changes (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(request, { maxLength: 25, size: "max" }), (requests) => {
         const member = new Member();
         const seen = new Map<number, object>();
@@ -86,8 +86,8 @@ describe("Store", () => {
     );
   });
 
-  test(`a read that started before a compaction is unaffected by it (seed ${seed})`, () => {
-    fc.assert(
+  test(`a read that started before a compaction is unaffected by it (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(
         fc.array(put, { minLength: 8, maxLength: 30, size: "max" }),
         fc.integer({ min: 1, max: 6 }),

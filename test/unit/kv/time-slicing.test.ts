@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { compareBytes } from "../../../src/base/bytes.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
@@ -30,8 +30,8 @@ describe("runSlice", () => {
 });
 
 describe("sortInSlices", () => {
-  test(`is a stable sort like the built-in one, for any slice size (seed ${seed})`, () => {
-    fc.assert(
+  test(`is a stable sort like the built-in one, for any slice size (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(
         fc.integer(),
         fc.integer({ min: 0, max: 3_000 }),
@@ -67,9 +67,9 @@ describe("sortInSlices", () => {
 });
 
 describe("sortByBytes", () => {
-  test(`is a stable sort in both directions, also of bytes that begin alike or end with zeros (seed ${seed})`, () => {
+  test(`is a stable sort in both directions, also of bytes that begin alike or end with zeros (seed ${seed})`, async () => {
     const bytes = fc.array(fc.constantFrom(0, 0, 0, 1, 255), { maxLength: 9 });
-    fc.assert(
+    await fc.assert(
       fc.property(bytes, fc.array(bytes, { size: "medium" }), fc.constantFrom(1, -1), (prefix, rests, sign) => {
         const items = rests.map((rest, i) => ({ value: Uint8Array.of(...prefix, ...rest), i }));
         const budget: Budget = { left: 0 };

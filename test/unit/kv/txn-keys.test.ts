@@ -1,5 +1,5 @@
 /** How a transaction's keys are counted. The rule is frozen: a later build must replay a log with the same results. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId } from "../../../src/base/ids.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
@@ -131,9 +131,9 @@ test("many ranges walk past the same deleted keys only once", () => {
   expect(steps).toBeLessThan(20_000);
 });
 
-test(`members agree, whatever they have compacted, and whether they restarted or built a result (seed ${seed})`, () => {
+test(`members agree, whatever they have compacted, and whether they restarted or built a result (seed ${seed})`, async () => {
   const seen = new Set<string>();
-  fc.assert(
+  await fc.assert(
     fc.property(program, fc.integer(), (requests, chance) => {
       const random = prng(chance);
       const [lazy, eager] = [new Member(), new Member()];

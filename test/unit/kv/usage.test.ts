@@ -1,5 +1,5 @@
 /** The store's counts of live data and history, compared with what a complete compaction leaves. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { del, Member, put } from "../../support/state.ts";
 
@@ -17,8 +17,8 @@ function countsOf({ machine }: Member) {
   return { indexBytes, recordBytes, live: { ...live }, keptTombstoneBytes };
 }
 
-test("the counts survive a restart, and the live data is what a complete compaction leaves", () => {
-  fc.assert(
+test("the counts survive a restart, and the live data is what a complete compaction leaves", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
       const member = new Member();
       for (const one of steps) {

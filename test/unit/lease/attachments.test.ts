@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Attachments } from "../../../src/lease/attachments.ts";
 import { NO_SLOT } from "../../../src/lease/slots.ts";
@@ -7,8 +7,8 @@ const SLOTS = [1, 2];
 /** Detaches the key if it has a lease, and attaches it otherwise. */
 const step = fc.record({ key: fc.integer({ min: 1, max: 8 }), slot: fc.constantFrom(...SLOTS) });
 
-test("a lease has its keys in the order in which they were attached, also while they are detached one by one", () => {
-  fc.assert(
+test("a lease has its keys in the order in which they were attached, also while they are detached one by one", async () => {
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 40, size: "max" }), (steps) => {
       const attachments = new Attachments();
       const expected = new Map<number, number>();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
@@ -423,8 +423,8 @@ interface ModelLease {
 }
 
 describe("Expiry", () => {
-  test(`behaves like a list of deadlines (seed ${seed})`, () => {
-    fc.assert(
+  test(`behaves like a list of deadlines (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(aStep, { maxLength: 80 }), (steps) => {
         const lessor = emptyLessor();
         let expiry = promote(lessor, 0);

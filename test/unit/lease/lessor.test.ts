@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../../src/base/assert.ts";
 import { compareIds, type LeaseId, leaseId, NO_LEASE } from "../../../src/base/ids.ts";
@@ -421,8 +421,8 @@ class Model {
 }
 
 describe("Lessor", () => {
-  test(`behaves like a list of leases and keys, across restarts (seed ${seed})`, () => {
-    fc.assert(
+  test(`behaves like a list of leases and keys, across restarts (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(aStep, { maxLength: 60 }), (steps) => {
         const model = new Model();
         let records = new MapRecords();

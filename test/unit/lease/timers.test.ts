@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { Timers } from "../../../src/lease/timers.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -8,8 +8,8 @@ const seed = testSeed();
 const aSlot = fc.constantFrom(1, 2, 15, 16, 17, 255, 256, 4_095, 4_096, 4_097, 65_535, 65_536, 1_100_000);
 const aTime = fc.constantFrom(-1, 0, 0.5, 1, 2, 9e12, Infinity, Infinity);
 
-test(`Timers behaves like a map from slots to times (seed ${seed})`, () => {
-  fc.assert(
+test(`Timers behaves like a map from slots to times (seed ${seed})`, async () => {
+  await fc.assert(
     fc.property(fc.array(fc.tuple(aSlot, aTime), { maxLength: 40, size: "max" }), (steps) => {
       const timers = new Timers();
       const times = new Map<number, number>();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import {
@@ -21,8 +21,8 @@ const shares = fc.oneof(
 const queues = fc.array(shares);
 const sumOf = (keys: readonly Share[]): number => keys.reduce((sum, { weight }) => sum + weight, 0);
 
-test("a key holds if all older keys have its permits, and their weights and its own fit", () => {
-  fc.assert(
+test("a key holds if all older keys have its permits, and their weights and its own fit", async () => {
+  await fc.assert(
     fc.property(queues, (queue) => {
       const holds = queue.map(({ permits }, i) => {
         const upToIt = queue.slice(0, i + 1);
@@ -33,11 +33,11 @@ test("a key holds if all older keys have its permits, and their weights and its 
   );
 });
 
-test("beside clients that know no weights, the permits are never exceeded", () => {
+test("beside clients that know no weights, the permits are never exceeded", async () => {
   // How the first release reads a value. All other values are exclusive for it.
   const OLD_MARK = /^\[semaphore 5\] /;
   const keys = fc.array(fc.record({ weight: fc.constantFrom(1, 1, 2, 3, 5), isOld: fc.boolean() }));
-  fc.assert(
+  await fc.assert(
     fc.property(keys, (queue) => {
       const values = queue.map(({ weight, isOld }) => queueValueOf("7@web", 5, isOld ? 1 : weight));
       const holders = values.filter((_, i) =>
@@ -59,8 +59,8 @@ test("the marks never change", () => {
   expect(shareOf(queueValueOf("", largest.permits, largest.weight))).toEqual(largest);
 });
 
-test("a holder stays a holder when another key leaves, or a new key arrives", () => {
-  fc.assert(
+test("a holder stays a holder when another key leaves, or a new key arrives", async () => {
+  await fc.assert(
     fc.property(queues, queues, fc.nat(), (queue, arrivals, n) => {
       const holders = (keys: typeof queue) => keys.slice(0, countHolders(keys));
       const gone = queue[n % queue.length];
@@ -70,9 +70,9 @@ test("a holder stays a holder when another key leaves, or a new key arrives", ()
   );
 });
 
-test("a value has the permits that it was written with", () => {
+test("a value has the permits that it was written with", async () => {
   const permits = fc.oneof(fc.constant(READERS), fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }));
-  fc.assert(fc.property(permits, fc.string(), (n, holder) => permitsOf(queueValueOf(holder, n)) === n));
+  await fc.assert(fc.property(permits, fc.string(), (n, holder) => permitsOf(queueValueOf(holder, n)) === n));
 });
 
 test.each([

@@ -1,5 +1,5 @@
 /** The quotas and the size of the log, for machines of each size. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { BASE_MEMORY, LARGEST_LIMITS, type Limits, limitsOf, quotasOf } from "../../../src/platform/limits.ts";
 
@@ -46,8 +46,8 @@ describe("the quotas", () => {
     expect(quotasOf({ volumeBytes: volume * MIB }, 0).diskBytes).toBe(quota * MIB);
   });
 
-  test("never shrink on a larger machine", () => {
-    fc.assert(
+  test("never shrink on a larger machine", async () => {
+    await fc.assert(
       fc.property(size, size, (bytes, more) => {
         const on = (all: number) => quotasOf({ memoryLimitBytes: all, heapLimitBytes: all, volumeBytes: all }, 0);
         for (const name of ["diskBytes", "memoryBytes", "heapBytes"] as const) {
@@ -72,8 +72,8 @@ describe("the log", () => {
     expect(limitsOf({ volumeBytes: 160 * MIB }).segmentBytes).toBe(4 * MIB);
   });
 
-  test("fits on the volume with four more segments and three times the quota", () => {
-    fc.assert(
+  test("fits on the volume with four more segments and three times the quota", async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 24, max: 10_000 }), (mib) => {
         const resources = { volumeBytes: mib * MIB };
         const wal = limitsOf(resources).logBytes + 4 * limitsOf(resources).segmentBytes;

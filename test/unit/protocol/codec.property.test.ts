@@ -1,6 +1,6 @@
 /** Properties of the codec: messages round-trip, and any other input is rejected with a specific error. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import {
@@ -38,8 +38,8 @@ function within(bytes: Uint8Array): { readonly message: Uint8Array; readonly sta
 }
 
 describe(`decode after encode (seed ${seed})`, () => {
-  test("gives the same request, with nothing added and nothing undefined", () => {
-    fc.assert(
+  test("gives the same request, with nothing added and nothing undefined", async () => {
+    await fc.assert(
       fc.property(anyRequest, (request) => {
         const bytes = Uint8Array.from(encodeRequest(request));
         expect(decodeRequest(bytes)).toStrictEqual(request);
@@ -50,8 +50,8 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("gives the same response, with and without the stamp of the handshake", () => {
-    fc.assert(
+  test("gives the same response, with and without the stamp of the handshake", async () => {
+    await fc.assert(
       fc.property(anyResponse, anyStamp, (response, other) => {
         expect(decodeResponse(Uint8Array.from(encodeResponse(response)))).toStrictEqual(response);
         const stamped = Uint8Array.from(encodeResponse(response, response.header));
@@ -64,8 +64,8 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("gives the same watch request and response", () => {
-    fc.assert(
+  test("gives the same watch request and response", async () => {
+    await fc.assert(
       fc.property(anyWatchRequest, anyWatchResponse, anyStamp, (request, response, other) => {
         const requestBytes = Uint8Array.from(encodeWatchRequest(request));
         const responseBytes = Uint8Array.from(encodeWatchResponse(response, other));
@@ -85,8 +85,8 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("gives the same error, except for its cause", () => {
-    fc.assert(
+  test("gives the same error, except for its cause", async () => {
+    await fc.assert(
       fc.property(anyError, (error) => {
         const decoded = decodeError(Uint8Array.from(encodeError(error)));
         expect(decoded).toBeInstanceOf(StoreError);
@@ -99,8 +99,8 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("copies keys and values, so later changes to the frame do not affect them", () => {
-    fc.assert(
+  test("copies keys and values, so later changes to the frame do not affect them", async () => {
+    await fc.assert(
       fc.property(anyRequest, anyResponse, (request, response) => {
         for (const [bytes, decode, expected] of [
           [Uint8Array.from(encodeRequest(request)), decodeRequest, request],
@@ -117,8 +117,8 @@ describe(`decode after encode (seed ${seed})`, () => {
     );
   });
 
-  test("keys and values are plain bytes, also out of a Buffer", () => {
-    fc.assert(
+  test("keys and values are plain bytes, also out of a Buffer", async () => {
+    await fc.assert(
       fc.property(anyRequest, (request) => {
         expect(decodeRequest(Buffer.from(encodeRequest(request)))).toStrictEqual(request);
       }),
@@ -161,11 +161,11 @@ function survives(bytes: Uint8Array): void {
 }
 
 describe(`hostile bytes (seed ${seed})`, () => {
-  test("random bytes never crash a decoder", () => {
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), survives), { seed, numRuns: budget(400, 2_000) });
+  test("random bytes never crash a decoder", async () => {
+    await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), survives), { seed, numRuns: budget(400, 2_000) });
   });
 
-  test("bytes that resemble messages never crash a decoder", () => {
+  test("bytes that resemble messages never crash a decoder", async () => {
     // Few distinct tokens, so that arrays, records, extensions and lengths combine.
     const token = fc.constantFrom(
       ...[
@@ -173,7 +173,7 @@ describe(`hostile bytes (seed ${seed})`, () => {
         0x04, 0x00, 0xff,
       ],
     );
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(token, { maxLength: 60 }).map((tokens) => Uint8Array.from(tokens)),
         survives,
@@ -185,14 +185,14 @@ describe(`hostile bytes (seed ${seed})`, () => {
     );
   });
 
-  test("a modified, truncated or extended message is decoded or rejected as a whole, without a crash", () => {
+  test("a modified, truncated or extended message is decoded or rejected as a whole, without a crash", async () => {
     const corruption = fc.record({
       at: fc.nat(500),
       byte: fc.nat(255),
       keep: fc.nat(500),
       more: fc.uint8Array({ maxLength: 3 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(anyRequest, anyResponse, anyError, anyWatchRequest, anyWatchResponse, corruption, (...given) => {
         const [request, response, error, watchRequest, watchResponse, { at, byte, keep, more }] = given;
         for (const encode of [
@@ -213,8 +213,8 @@ describe(`hostile bytes (seed ${seed})`, () => {
     );
   });
 
-  test("a truncated or extended request is never mistaken for another", () => {
-    fc.assert(
+  test("a truncated or extended request is never mistaken for another", async () => {
+    await fc.assert(
       fc.property(anyRequest, fc.nat(500), fc.uint8Array({ minLength: 1, maxLength: 3 }), (request, keep, more) => {
         const bytes = Uint8Array.from(encodeRequest(request));
         expect(() => decodeRequest(bytes.slice(0, keep % bytes.length))).toThrow(StoreError);

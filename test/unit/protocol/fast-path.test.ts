@@ -2,7 +2,7 @@
  * The fast path encodes and decodes like the tables (src/protocol/request-table.ts), and never overwrites an encoded
  * request.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import { encodeRequest } from "../../../src/protocol/codec.ts";
@@ -87,12 +87,12 @@ function expectSame<M extends { readonly kind: string }>(direct: Messages<M>, ta
   expect(read).toEqual(wanted);
 }
 
-test(`responses encode to the same bytes as with the tables (seed ${seed})`, () => {
+test(`responses encode to the same bytes as with the tables (seed ${seed})`, async () => {
   const responses = fc.array(fc.tuple(counter, counter, fc.oneof(range, deleted, snapshotPart, short)), {
     minLength: 1,
     maxLength: 10,
   });
-  fc.assert(
+  await fc.assert(
     fc.property(responses, (given) => {
       for (const [at, raftTerm, result] of given) {
         expectAnswer(writeResponse(at, raftTerm, result)!, at, raftTerm, result);
@@ -107,9 +107,9 @@ test(`responses encode to the same bytes as with the tables (seed ${seed})`, () 
   expectAnswer(writeResponse(1, 1, long)!, 1, 1, long);
 });
 
-test(`cached results encode to the same bytes as with the tables (seed ${seed})`, () => {
+test(`cached results encode to the same bytes as with the tables (seed ${seed})`, async () => {
   const isSame = (result: Result): boolean => Buffer.compare(writeResult(result)!, pack(RESULTS.write(result))) === 0;
-  fc.assert(fc.property(short, isSame), { seed, numRuns: 200 });
+  await fc.assert(fc.property(short, isSame), { seed, numRuns: 200 });
 });
 
 test("an encoded request is not overwritten by later ones", () => {
@@ -118,7 +118,7 @@ test("an encoded request is not overwritten by later ones", () => {
   for (const [i, put] of puts.entries()) expect(Buffer.compare(written[i]!, pack(REQUESTS.write(put)))).toBe(0);
 });
 
-test(`requests encode to the same bytes as with the tables, or fall back to them (seed ${seed})`, () => {
+test(`requests encode to the same bytes as with the tables, or fall back to them (seed ${seed})`, async () => {
   const plain = fc.oneof(
     fc.tuple(bytes, bytes).map(([key, value]): Request => ({ kind: "put", key, value })),
     fc.tuple(bytes, bytes, counter).map(([key, value, ttl]): Request => ({ kind: "put", key, value, ttl: ttl || 1 })),
@@ -126,7 +126,7 @@ test(`requests encode to the same bytes as with the tables, or fall back to them
     fc.tuple(bytes, bytes).map(([key, rangeEnd]): Request => ({ kind: "range", key, rangeEnd })),
     bytes.map((key): Request => ({ kind: "range", key, serializable: true })),
   );
-  fc.assert(
+  await fc.assert(
     fc.property(plain, anyRequest, (one, any) => {
       expect(Buffer.compare(writeRequest(one)!, pack(REQUESTS.write(one)))).toBe(0);
       for (const request of [one, any]) expectSame(REQUESTS, TABLE_REQUESTS, request);

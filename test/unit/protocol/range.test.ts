@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { selection } from "../../../src/client/kv.ts";
 import { prefixEnd, spanOf, TOP, ZERO } from "../../../src/protocol/range.ts";
@@ -40,13 +40,13 @@ describe("prefixEnd", () => {
     expect(text(prefix)).toBe("foo");
   });
 
-  test(`spans exactly the keys that begin with the prefix (seed ${seed})`, () => {
+  test(`spans exactly the keys that begin with the prefix (seed ${seed})`, async () => {
     const short = fc.uint8Array({ maxLength: 3 });
     const near = fc
       .array(fc.constantFrom(0, 1, 0x61, 0xfe, 0xff), { maxLength: 3 })
       .map((list) => Uint8Array.from(list));
     const any = fc.oneof(short, near);
-    fc.assert(
+    await fc.assert(
       fc.property(any, any, (prefix, key) => {
         fc.pre(key.length > 0);
         const { key: low, rangeEnd } = selection(prefix, { prefix: true });

@@ -1,5 +1,5 @@
 /** Clients in browsers must send what clients on Node.js send. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { Packr as Library } from "msgpackr/pack";
 import { expect, test } from "vitest";
 import { Packr } from "../../../src/protocol/small-packr.ts";
@@ -35,8 +35,8 @@ const { message } = fc.letrec((tie) => ({
   message: fc.array(fc.oneof({ maxDepth: 3 }, scalar, tie("message")), { maxLength: 20 }),
 }));
 
-test("the packer for browsers writes the same bytes as msgpackr", () => {
-  fc.assert(
+test("the packer for browsers writes the same bytes as msgpackr", async () => {
+  await fc.assert(
     fc.property(message, (value) => {
       expect(Buffer.from(small.pack(value)).equals(library.pack(value))).toBe(true);
     }),

@@ -3,7 +3,7 @@
  *
  * @module-tag slow
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { concatBytes } from "../../../src/base/bytes.ts";
 import { clusterId, leaseId } from "../../../src/base/ids.ts";
@@ -134,7 +134,7 @@ async function restored(from: CheckpointedStore): Promise<MemoryDisk> {
 
 test(`a loaded index equals a rebuilt one, after compactions, crashes, restores, snapshots and flipped bits (seed ${seed})`, async () => {
   const starts = { loaded: 0, rebuilt: 0 };
-  const property = fc.asyncProperty(fc.array(step, { minLength: 10, maxLength: 30, size: "max" }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 10, maxLength: 30, size: "max" }), async (steps) => {
     let disk = await newDisk();
     let process = forOneProcess(disk);
     let store = await CheckpointedStore.open(process.disk, 1);

@@ -1,5 +1,5 @@
 /** The detector on members with fixed latencies. `gray-failures.test.ts` has whole clusters. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { logIndex, type MemberId, memberId } from "../../../src/base/ids.ts";
 import { LimpDetector } from "../../../src/raft-host/limp-detector.ts";
@@ -88,14 +88,14 @@ test("a longer election timeout allows slower members", () => {
   expect(setUp(5_000).run(40_000, SLOW_FOLLOWER)).toEqual([]);
 });
 
-test("a member of the fastest quorum never limps", () => {
+test("a member of the fastest quorum never limps", async () => {
   const latencies = fc.array(fc.nat(4_000), { minLength: 3, maxLength: 3 });
   const property = fc.property(latencies, fc.constantFrom(20, 100, 1_000), (latencies, writeEveryMs) => {
     const commitMs = latencies.toSorted((a, b) => a - b)[1]!;
     const limping = setUp().run(25_000, { latencies, writeEveryMs });
     return limping.every((id) => latencies[IDS.indexOf(id)]! > 2 * commitMs);
   });
-  fc.assert(property, { numRuns: 30 });
+  await fc.assert(property, { numRuns: 30 });
 });
 
 const MINUTE = 60_000;

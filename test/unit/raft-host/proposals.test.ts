@@ -1,5 +1,4 @@
 import { describe, expect, test } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { logIndex, memberId, term } from "../../../src/base/ids.ts";
 import { type Proposal, Proposals } from "../../../src/raft-host/proposals.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
@@ -10,7 +9,7 @@ test("a proposal is pending until it is applied or abandoned, whether appended l
   const add = (deadline: number): { ref: number; settled: Promise<unknown>; proposal: Proposal } => {
     const ref = proposals.nextRef++;
     const envelope = { ...envelopeOf({ kind: "put", key: bytes("k"), value: bytes("") }, 1), ref };
-    const caller = deferred<Applied>();
+    const caller = Promise.withResolvers<Applied>();
     return {
       ref,
       settled: caller.promise,
@@ -57,7 +56,7 @@ class Rig {
   } {
     const ref = this.proposals.nextRef++;
     const envelope = { ...envelopeOf({ kind: "put", key: bytes("k"), value: bytes("") }, 1), ref };
-    const caller = deferred<Applied>();
+    const caller = Promise.withResolvers<Applied>();
     const proposal = this.proposals.add({ data: bytes("data"), envelope }, deadline, caller);
     return { ref, proposal, end: caller.promise.catch((error: unknown) => error) };
   }

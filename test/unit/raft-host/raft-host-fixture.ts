@@ -3,7 +3,6 @@
  * and the test supplies the peers' responses.
  */
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { clusterId, logIndex, memberId, term } from "../../../src/base/ids.ts";
 import { Slab } from "../../../src/base/slab.ts";
 import type { MemoryDisk } from "../../../src/platform/memory-disk.ts";
@@ -191,7 +190,7 @@ export class RaftHostFixture {
     conditions: Partial<Pick<Proposal, "onlyInTerm">> = {},
   ): Proposed {
     const prepared = prepareEnvelope({ ...envelopeOf(command), ref: this.proposals.nextRef++ }, this.#slab);
-    const caller = deferred<Applied>();
+    const caller = Promise.withResolvers<Applied>();
     const proposal = this.proposals.add(prepared, deadline, caller, conditions);
     this.driver.propose(proposal);
     return { proposal, applied: caller.promise };

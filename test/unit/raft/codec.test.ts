@@ -1,5 +1,5 @@
 /** The encoding of Raft messages: it is stable, round-trips, and is safe on any input (J7). */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { measure } from "../../../src/base/binary.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
@@ -135,8 +135,8 @@ describe("decodeMessage", () => {
     expect(decodeMessage(encodeMessage(one))).toEqual(one);
   });
 
-  test(`round-trips any message (seed ${seed})`, () => {
-    fc.assert(
+  test(`round-trips any message (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(message, (one) => {
         const bytes = encodeMessage(one);
         expect(decodeMessage(bytes)).toEqual(one);
@@ -175,12 +175,12 @@ describe("decodeMessage", () => {
     }
   });
 
-  test(`random bytes never do more than throw RangeError (seed ${seed})`, () => {
+  test(`random bytes never do more than throw RangeError (seed ${seed})`, async () => {
     // Start with a valid header, or no input would get past the first two bytes.
     const hostile = fc
       .tuple(fc.nat(15), fc.uint8Array({ maxLength: 120 }))
       .map(([kind, rest]) => Uint8Array.from([1, kind, ...rest]));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.oneof(fc.uint8Array({ maxLength: 60 }), hostile), (bytes) => {
         harmless(bytes);
       }),
@@ -188,8 +188,8 @@ describe("decodeMessage", () => {
     );
   });
 
-  test(`flipped bits never do more than throw RangeError (seed ${seed})`, () => {
-    fc.assert(
+  test(`flipped bits never do more than throw RangeError (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.constantFrom(...EXAMPLES), fc.nat(), fc.integer({ min: 1, max: 255 }), (one, where, flip) => {
         const bytes = encodeMessage(one);
         bytes[where % bytes.length]! ^= flip;

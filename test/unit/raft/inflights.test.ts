@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { Inflights } from "../../../src/raft/inflights.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -33,13 +33,13 @@ describe("Inflights", () => {
     expect(window.count).toBe(1);
   });
 
-  test(`counts like a plain list (seed ${seed})`, () => {
+  test(`counts like a plain list (seed ${seed})`, async () => {
     const step = fc.oneof(
       { weight: 5, arbitrary: fc.record({ add: fc.nat(30) }) },
       { weight: 3, arbitrary: fc.record({ free: fc.nat(40) }) },
       { weight: 1, arbitrary: fc.constant({ clear: true }) },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
         const window = new Inflights(7, 60);
         let slow: { last: number; bytes: number }[] = [];

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { term } from "../../../src/base/ids.ts";
 import { encodeMessage } from "../../../src/raft/codec.ts";
@@ -119,13 +119,13 @@ describe("RaftLog", () => {
     expect(log(base, terms).findConflictByTerm(index, of)).toBe(expected);
   });
 
-  test(`behaves like an array across appends, truncations and compactions (seed ${seed})`, () => {
+  test(`behaves like an array across appends, truncations and compactions (seed ${seed})`, async () => {
     const step = fc.oneof(
       { weight: 6, arbitrary: fc.record({ add: fc.nat(2) }) },
       { weight: 2, arbitrary: fc.record({ cut: fc.nat(12) }) },
       { weight: 1, arbitrary: fc.record({ release: fc.nat(12) }) },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const some = log([0, 0], []);
         /** The term at each index. Compacted entries are `undefined`. */

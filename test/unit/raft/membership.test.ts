@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";
 import { majority } from "../../../src/base/majority.ts";
@@ -69,7 +69,7 @@ describe("changeConf", () => {
     if (result.ok) expect(validateConf(result.conf)).toBeUndefined();
   });
 
-  test(`every result is well formed, and consecutive quorums intersect (seed ${seed})`, () => {
+  test(`every result is well formed, and consecutive quorums intersect (seed ${seed})`, async () => {
     const step = fc.record({
       action: fc.constantFrom("addVoter" as const, "addLearner" as const, "remove" as const, "updateNode" as const),
       id: fc.integer({ min: 1, max: 5 }).map(m),
@@ -79,7 +79,7 @@ describe("changeConf", () => {
       transition: fc.constantFrom("auto" as const, "joint" as const),
       context: fc.constant(EMPTY),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(any, { maxLength: 12 }), (changes) => {
         let now = conf([1, 2]);
         for (const how of changes) {

@@ -1,5 +1,5 @@
 /** One event in a group, as plain data, so that fast-check can generate, print and shrink it. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { MemberId } from "../../../src/base/ids.ts";
 import type { ConfChangeStep } from "../../../src/raft/membership-types.ts";
 import { runWithout } from "./chaos.ts";

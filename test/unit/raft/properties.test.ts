@@ -4,7 +4,7 @@
  * shrinks a failure to the fewest moves, and prints the seed and path that reproduce it.
  */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, test } from "vitest";
 import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -18,9 +18,9 @@ describe.each([
   [3, budget(60, 250)],
   [5, budget(40, 150)],
 ])("a group of %i", (voters, numRuns) => {
-  test(`election safety, log matching, leader completeness, state machine safety, monotonic commits, safe configurations, linearizable reads (seed ${seed})`, () => {
+  test(`election safety, log matching, leader completeness, state machine safety, monotonic commits, safe configurations, linearizable reads (seed ${seed})`, async () => {
     const moves = fc.array(anyMove(voters), { minLength: 20, maxLength: 150, size: "max" });
-    fc.assert(
+    await fc.assert(
       fc.property(moves, fc.integer({ min: 1, max: 3 }), fc.nat(1000), (all, writesMax, chance) => {
         const group = new Group({
           voters,

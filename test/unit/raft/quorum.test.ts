@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { MemberId } from "../../../src/base/ids.ts";
 import { majority } from "../../../src/base/majority.ts";
@@ -64,8 +64,8 @@ describe("quorumReached", () => {
     expect(reached([])).toBe(Number.POSITIVE_INFINITY);
   });
 
-  test(`is the largest value that a majority has reached (seed ${seed})`, () => {
-    fc.assert(
+  test(`is the largest value that a majority has reached (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(20), { minLength: 1, maxLength: 9 }), (values) => {
         const isReached = (value: number): boolean =>
           values.filter((v) => v >= value).length >= majority(values.length);

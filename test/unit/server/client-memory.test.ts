@@ -5,7 +5,6 @@ import { connect, Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import type { Node } from "../../../src/index.ts";
 import { readRange } from "../../../src/kv/range.ts";
 import { ResultLimit } from "../../../src/kv/result-limit.ts";
@@ -82,10 +81,7 @@ test("an evicted HTTP/2 connection starts no more requests", async () => {
   expect(begun).toBe(1);
 });
 
-// Newer releases of Node.js report no requests on a closed connection.
-const isNode20 = process.version.startsWith("v20.");
-
-test.runIf(isNode20)("after 4,096 dropped requests, only authenticated HTTP/1.1 connections stay", async () => {
+test("after 4,096 dropped requests, only authenticated HTTP/1.1 connections stay", async () => {
   // The deadline for the login must not be what closes them.
   watchPort();
   let begun = 0;
@@ -106,6 +102,13 @@ test.runIf(isNode20)("after 4,096 dropped requests, only authenticated HTTP/1.1 
   user!.write(get("/user"));
   for (const socket of [other!, ...busy]) socket.write(get("/"));
   await expect.poll(() => begun).toBe(7);
+  // As in Deno, all requests of a read arrive, although the first one that is dropped closes the connection.
+  const { destroy } = Socket.prototype;
+  const late = vi.spyOn(Socket.prototype, "destroy").mockImplementation(function (this: Socket, error) {
+    setImmediate(() => destroy.call(this, error));
+    return this;
+  });
+  onTestFinished(() => late.mockRestore());
   for (const socket of busy) socket.write(get("/").repeat(1_000));
   await closed(other!);
   user!.write(get("/user"));
@@ -229,7 +232,7 @@ test("too many pipelined requests close their connection and abort their handler
 
 /** A WebSocket connection, and the TCP socket of its client. */
 async function rawWebSocket(budget: MemoryBudget): Promise<[Connection, Socket]> {
-  const accepted = deferred<Connection>();
+  const accepted = Promise.withResolvers<Connection>();
   const listener = await new WebSocketNetwork().listen({
     url: "ws://127.0.0.1:0",
     maxFrameBytes: 100,
@@ -281,12 +284,12 @@ test("a short frame is one write, and does not keep its slab", async () => {
   onTestFinished(() => write.mockRestore());
   connection.send(new Uint8Array(1 << 20).subarray(0, 5));
   expect(write).toHaveBeenCalledOnce();
-  expect((write.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(Buffer.poolSize);
+  expect((write.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(8 << 10);
 });
 
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
   const budget = new MemoryBudget(1 << 30, () => true);
-  const bytes = deferred<number>();
+  const bytes = Promise.withResolvers<number>();
   const listener = await new WebSocketNetwork().listen({
     url: "ws://127.0.0.1:0",
     maxFrameBytes: 100,

@@ -1,6 +1,5 @@
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { logIndex, memberId, revision, term } from "../../../src/base/ids.ts";
 import { silent } from "../../../src/platform/log.ts";
@@ -20,7 +19,7 @@ class Rig {
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
   /** The error with which the next proposals fail. */
   error: StoreError | undefined;
-  held: Deferred<void> | undefined;
+  held: PromiseWithResolvers<void> | undefined;
   keys = 1;
   readonly #compactor: AutoCompactor;
 
@@ -105,7 +104,7 @@ describe("periodic", () => {
 
   test("has at most one compaction in flight, and none for an idle store", async () => {
     const rig = new Rig({ mode: "periodic", ms: 10 * MINUTE });
-    rig.held = deferred<void>();
+    rig.held = Promise.withResolvers<void>();
     expect(await rig.run(30)).toEqual(["10 0"]);
     rig.held.resolve();
     rig.held = undefined;

@@ -3,7 +3,7 @@
  * (docs/internals/design/memory.md#etcds-watches). Complete members, in the simulator.
  * @module-tag slow
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { decodeUtf8, encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
@@ -330,7 +330,7 @@ describe("compared with a model that never compacts", () => {
     const reached = new Set<string>();
     const steps = fc.array(step, { maxLength: 60, size: "max" });
     await fc.assert(
-      fc.asyncProperty(fc.nat(), steps, async (seed, steps) => {
+      fc.property(fc.nat(), steps, async (seed, steps) => {
         for (const what of await run(seed, steps)) reached.add(what);
       }),
       { seed: testSeed(), numRuns },

@@ -1,6 +1,5 @@
 /** Lease expiry against a state machine. The test controls leadership, reads and proposals. */
 import { describe, expect, onTestFinished, test } from "vitest";
-import { type Deferred, deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { type LeaseId, leaseId, logIndex, memberId, NO_LEASE, term } from "../../../src/base/ids.ts";
 import { SLOTS_PER_SLICE } from "../../../src/lease/handover.ts";
@@ -22,14 +21,14 @@ const ID = leaseId(7n);
 
 interface Proposed {
   readonly command: Command;
-  readonly settled: Deferred<Applied>;
+  readonly settled: PromiseWithResolvers<Applied>;
 }
 
 class Rig {
   readonly world = new SimulatedWorld({ seed: 3 });
   readonly member = new Member();
   readonly proposed: Proposed[] = [];
-  readonly reads: Deferred<void>[] = [];
+  readonly reads: PromiseWithResolvers<void>[] = [];
   /** While set, reads complete at once. */
   readsAtOnce = true;
   soft: SoftState = { role: "leader", term: term(1), leader: SELF };
@@ -70,12 +69,12 @@ class Rig {
         },
         propose: (command, _deadline, { onlyInTerm } = {}) => {
           expect(onlyInTerm).toBe(this.soft.term);
-          const settled = deferred<Applied>();
+          const settled = Promise.withResolvers<Applied>();
           this.proposed.push({ command, settled });
           return settled.promise;
         },
         linearizable: () => {
-          const read = deferred<void>();
+          const read = Promise.withResolvers<void>();
           this.reads.push(read);
           if (this.readsAtOnce) read.resolve();
           return read.promise;

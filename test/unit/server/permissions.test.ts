@@ -1,5 +1,5 @@
 /** Checks merged permissions against a naive model that enumerates every key. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Permission } from "../../../src/protocol/permission.ts";
 import { spanOf, TOP } from "../../../src/protocol/range.ts";
@@ -98,8 +98,8 @@ describe("merged permissions", () => {
   const key = fc.constantFrom(...KEYS.filter((one) => one.length < 3));
   const selection = fc.tuple(key, fc.option(key, { nil: undefined }));
 
-  test(`cover exactly the ranges whose keys they all have (seed ${seed})`, () => {
-    fc.assert(
+  test(`cover exactly the ranges whose keys they all have (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(selection, { maxLength: 6 }), selection, (granted, [from, to]) => {
         const end = to === undefined ? undefined : bytes(to);
         const span = spanOf(bytes(from), end);

@@ -8,7 +8,6 @@ import { connect } from "node:http2";
 import { Etcd3 } from "etcd3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { hmac, NodeRandom } from "../../../src/platform/node/random.ts";
@@ -49,7 +48,7 @@ test("npm etcd3 writes, watches and locks with only the address of a standby", a
 });
 
 test("behind one address, a gRPC client leaves a sealed replica", async () => {
-  const [sealing, upload] = [deferred<void>(), deferred<void>()];
+  const [sealing, upload] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   const store = new MemoryTarget().through(new NodeClock());
   const put: typeof store.put = async (name, ...rest) => {
     if (name.includes("sealed")) {

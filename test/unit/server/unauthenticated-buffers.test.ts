@@ -13,7 +13,6 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
-import { deferred } from "../../../src/base/deferred.ts";
 import { NodeMetrics } from "../../../src/embed/metrics.ts";
 import { framePrefix } from "../../../src/protocol/etcd/framing.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
@@ -45,7 +44,7 @@ function http2Session(url: string) {
 }
 
 test.each(["1.1", "2"])("an exchange of HTTP/%s releases its handler when the response ends", async (version) => {
-  const accepted = deferred<HttpExchange>();
+  const accepted = Promise.withResolvers<HttpExchange>();
   const url = await listen({ onRequest: (exchange) => accepted.resolve(exchange) });
   if (version === "2")
     http2Session(url)
@@ -70,7 +69,7 @@ test.each(["WebSocket", "1.1", "2"])(
     setFlagsFromString("--expose-gc");
     const collect = runInNewContext("gc") as () => void;
     // A handler that waits keeps this object, and through it the account.
-    const accepted = deferred<object>();
+    const accepted = Promise.withResolvers<object>();
     const url = await listen({ onRequest: accepted.resolve, onConnection: accepted.resolve });
     const port = Number(new URL(url).port);
     let socket: WeakRef<object> | undefined;
@@ -103,7 +102,7 @@ test.each(["WebSocket", "1.1", "2"])(
 
 test("a request over HTTP/1.1 counts as much as a stream, because they too end together", async () => {
   const budget = new MemoryBudget(1 << 30, () => true);
-  const accepted = deferred<HttpExchange>();
+  const accepted = Promise.withResolvers<HttpExchange>();
   const url = await listen({ budget, onRequest: accepted.resolve });
   const socket = connect(Number(new URL(url).port), "127.0.0.1").on("error", () => {});
   onTestFinished(() => void socket.destroy());
@@ -117,7 +116,7 @@ test.each([
   [1_025, "closed"],
 ])("a WebSocket message has at most 1,024 fragments: with %i it %s", async (fragments, expected) => {
   const budget = new MemoryBudget(1 << 30, () => true);
-  const result = deferred<string>();
+  const result = Promise.withResolvers<string>();
   const onConnection = (connection: Connection): void => {
     connection.onFrame = () => result.resolve("arrives");
     connection.onClose = () => result.resolve("closed");

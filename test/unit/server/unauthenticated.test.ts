@@ -8,7 +8,6 @@ import { connect as connectHttp2 } from "node:http2";
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { deferred } from "../../../src/base/deferred.ts";
 import { decodeError, encodeClientHello, encodeRequest } from "../../../src/protocol/codec.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
@@ -352,7 +351,7 @@ test("requests whose bodies end together are admitted one by one", async () => {
   // each request takes 11 KiB.
   const node = await openNode({ maxClientMemoryBytes: 16 * (94 << 10) });
   await enableUsers(node.client());
-  const leader = deferred<void>();
+  const leader = Promise.withResolvers<void>();
   const reads = vi.spyOn(RaftHost.prototype, "linearizable").mockReturnValue(leader.promise);
   onTestFinished(() => reads.mockRestore());
   const session = http2Session(node.clientUrl!);

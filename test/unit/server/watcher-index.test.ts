@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8, toByteString } from "../../../src/base/bytes.ts";
 import { prng, randomInt } from "../../../src/base/prng.ts";
@@ -81,8 +81,8 @@ describe("WatchIndex", () => {
     watcher: fc.integer({ min: 0, max: 3 }),
   });
 
-  test(`matches the same watchers as a linear scan (seed ${seed})`, () => {
-    fc.assert(
+  test(`matches the same watchers as a linear scan (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(
         fc.array(aStep, { maxLength: 60 }),
         fc.array(aKey, { minLength: 1, maxLength: 10 }),

@@ -3,7 +3,7 @@
  * acknowledged sequence number, is never applied. All members agree, whichever of them restarted or waited for a
  * result.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId, logIndex, memberId, revision, term } from "../../../src/base/ids.ts";
@@ -338,9 +338,7 @@ describe("expiry", () => {
 const SMALL: ClientSessionLimits = { resultBytes: 400, clients: 3, operations: 9 };
 
 type ModelResult =
-  | { readonly kind: "put" }
-  | { readonly kind: "refused" }
-  | { readonly kind: "result"; readonly size: number };
+  { readonly kind: "put" } | { readonly kind: "refused" } | { readonly kind: "result"; readonly size: number };
 type Move =
   | { readonly kind: "register" }
   | {
@@ -553,8 +551,8 @@ function sizeOf(index: number, response: ModelResult): number {
   return form === RESULT_FORM.evicted ? RESULT_BYTES_MAX + 1 : alone.metrics.resultBytes;
 }
 
-test(`client sessions match the model, and restarted ones agree with running ones (seed ${seed})`, () => {
-  fc.assert(
+test(`client sessions match the model, and restarted ones agree with running ones (seed ${seed})`, async () => {
+  await fc.assert(
     fc.property(fc.array(move, { maxLength: 60 }), (moves) => {
       const model = new Model();
       const subject = new Subject();

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { equalBytes } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -161,8 +161,8 @@ function decodeOr(data: Uint8Array): Envelope | "refused" {
 }
 
 describe("the proposer", () => {
-  test("applies the entry's bytes, whatever happens to the object that it was given", () => {
-    fc.assert(
+  test("applies the entry's bytes, whatever happens to the object that it was given", async () => {
+    await fc.assert(
       fc.property(envelope, (one) => {
         const given = structuredClone(one);
         const prepared = prepareEnvelope(given);
@@ -238,8 +238,8 @@ test("golden bytes of the commands", () => {
   expectGoldenLines("commands", { ...Object.fromEntries(lines), "compact, numbered": bytesOfNumbered });
 });
 
-test("a client's request bytes go into the log unchanged", () => {
-  fc.assert(
+test("a client's request bytes go into the log unchanged", async () => {
+  await fc.assert(
     fc.property(put, (request) => {
       const sent = Uint8Array.from(encodeRequest(request));
       const { data, envelope } = prepareEnvelope(envelopeOf(request), new Slab(), sent);
@@ -251,8 +251,8 @@ test("a client's request bytes go into the log unchanged", () => {
 });
 
 describe("round trip", () => {
-  test(`decode after encode is the identity, except for empty fields (seed ${seed})`, () => {
-    fc.assert(
+  test(`decode after encode is the identity, except for empty fields (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(envelope, (one) => {
         const data = encodeEnvelope(one);
         const decoded = decodeEnvelope(data);
@@ -284,8 +284,8 @@ describe("round trip", () => {
 });
 
 describe("untrusted bytes", () => {
-  test(`a truncated envelope, or one with trailing bytes, is rejected (seed ${seed})`, () => {
-    fc.assert(
+  test(`a truncated envelope, or one with trailing bytes, is rejected (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(envelope, fc.uint8Array({ minLength: 1, maxLength: 9 }), (one, more) => {
         const data = encodeEnvelope(one);
         for (let length = 0; length < data.length; length++) expect(decodeOr(data.subarray(0, length))).toBe("refused");
@@ -295,9 +295,9 @@ describe("untrusted bytes", () => {
     );
   });
 
-  test(`modified bytes are rejected, or decode to something that round-trips (seed ${seed})`, () => {
+  test(`modified bytes are rejected, or decode to something that round-trips (seed ${seed})`, async () => {
     let meant = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(
         envelope,
         fc.array(fc.tuple(fc.nat(), fc.nat({ max: 255 })), { minLength: 1, maxLength: 4 }),
@@ -315,8 +315,8 @@ describe("untrusted bytes", () => {
     expect(meant).toBeGreaterThan(100);
   });
 
-  test(`random bytes are rejected (seed ${seed})`, () => {
-    fc.assert(
+  test(`random bytes are rejected (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array({ maxLength: 200 }),
         fc.boolean(),
@@ -369,9 +369,9 @@ const putOf = (key: string, size = 1): Command & RequestOp => ({
 });
 
 describe("an entry", () => {
-  test(`round-trips its envelopes, and is rejected if truncated or extended (seed ${seed})`, () => {
+  test(`round-trips its envelopes, and is rejected if truncated or extended (seed ${seed})`, async () => {
     const slab = new Slab();
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(fc.nat(500), { minLength: 1, maxLength: 20 }), fc.nat(), (sizes, cut) => {
         const envelopes = sizes.map((size, i) => envelopeOf(putOf(`k${i}`, size), i + 1));
         const entry = encodeEntry(

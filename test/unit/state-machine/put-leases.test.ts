@@ -1,5 +1,5 @@
 /** Puts with a `ttl` in the state machine: which leases they grant and revoke. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { EVERY_MEMBER, type LeaseId, leaseId, memberId, NO_LEASE } from "../../../src/base/ids.ts";
 import { addedBy } from "../../../src/protocol/request-table.ts";
@@ -120,7 +120,7 @@ function ranIn(op: RequestOp, result: OpResult): PutRequest[] {
 
 const seed = testSeed();
 
-test(`one command has the effect of separate grants and a write (seed ${seed})`, () => {
+test(`one command has the effect of separate grants and a write (seed ${seed})`, async () => {
   const KEYS = ["a", "b", "c", "d"];
   const key = fc.constantFrom(...KEYS);
   // "share" puts the key on the current lease of `other`.
@@ -173,5 +173,5 @@ test(`one command has the effect of separate grants and a write (seed ${seed})`,
       expect([kvsOf(one), ttlsOf(one)]).toEqual([kvsOf(separate), ttlsOf(separate)]);
     }
   });
-  fc.assert(property, { seed, numRuns: 40 });
+  await fc.assert(property, { seed, numRuns: 40 });
 });

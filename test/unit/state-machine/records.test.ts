@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -169,8 +169,8 @@ describe("round trip", () => {
     lease: fc.oneof(fc.constant(NO_LEASE), fc.bigInt({ min: -(1n << 63n), max: (1n << 63n) - 1n }).map(leaseId)),
   });
 
-  test(`of puts (seed ${seed})`, () => {
-    fc.assert(
+  test(`of puts (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(anyKv, fc.nat(), (one, sub) => {
         const record = encodePut(one);
         expect(decodeRevision(one.modRevision, record)).toEqual(one);
@@ -212,7 +212,7 @@ describe("round trip", () => {
     expect(decodeHead(revisionKey(9, 2), expired)).toEqual(head);
   });
 
-  test(`of clients; truncated, extended and unknown forms are rejected (seed ${seed})`, () => {
+  test(`of clients; truncated, extended and unknown forms are rejected (seed ${seed})`, async () => {
     const position = fc.integer({ min: 0, max: 0xffff });
     const operation = fc.oneof(
       fc.record({
@@ -241,7 +241,7 @@ describe("round trip", () => {
       lowest: counter,
       operations: fc.array(operation, { maxLength: 4 }),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(any, fc.nat(), (one, at) => {
         const record = encodeClient(one);
         expect(decodeClient(clientKey(one.id), record)).toEqual(one);
@@ -266,7 +266,7 @@ describe("round trip", () => {
     );
   });
 
-  test(`of leases (seed ${seed})`, () => {
+  test(`of leases (seed ${seed})`, async () => {
     const id = fc.bigInt({ min: -(1n << 63n), max: (1n << 63n) - 1n }).map(leaseId);
     const any = fc.record({
       id,
@@ -276,7 +276,7 @@ describe("round trip", () => {
       owner: counter,
       isRenewable: fc.boolean(),
     });
-    fc.assert(
+    await fc.assert(
       fc.property(any, (one) => {
         expect(decodeLease(leaseKey(one.id), encodeLease(one))).toEqual(one);
       }),
@@ -289,9 +289,9 @@ describe("round trip", () => {
     expect(decodeAlarm(alarmKey(one), encodeAlarm())).toEqual(one);
   });
 
-  test(`of keys: they sort as their revisions do (seed ${seed})`, () => {
+  test(`of keys: they sort as their revisions do (seed ${seed})`, async () => {
     const place = fc.tuple(fc.oneof(fc.nat(), fc.maxSafeNat()), fc.nat());
-    fc.assert(
+    await fc.assert(
       fc.property(place, place, ([mainA, subA], [mainB, subB]) => {
         const sign = Math.sign(Buffer.compare(revisionKey(mainA, subA), revisionKey(mainB, subB)));
         expect(sign).toBe(Math.sign(mainA - mainB || subA - subB));
@@ -300,10 +300,10 @@ describe("round trip", () => {
     );
   });
 
-  test(`of the state machine's metadata (seed ${seed})`, () => {
+  test(`of the state machine's metadata (seed ${seed})`, async () => {
     const word = fc.integer({ min: 0, max: 0xffff_ffff });
     const compactRevision = fc.integer({ min: -1, max: 2 ** 50 });
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.record({
           revision: counter,
@@ -323,7 +323,7 @@ describe("round trip", () => {
     );
   });
 
-  test(`of members (seed ${seed})`, () => {
+  test(`of members (seed ${seed})`, async () => {
     const urls = fc.array(fc.string({ unit: "grapheme" }), { maxLength: 4 });
     const id = fc.bigInt({ min: 1n, max: 0xffff_ffff_ffff_ffffn }).map(memberId);
     const any: fc.Arbitrary<MemberRecord> = fc.oneof(
@@ -339,7 +339,7 @@ describe("round trip", () => {
       }),
       fc.record({ kind: fc.constant("removed" as const), id }),
     );
-    fc.assert(
+    await fc.assert(
       fc.property(any, (record) => {
         const key = memberKey(record.kind === "member" ? record.member.id : record.id);
         expect(decodeMember(key, encodeMember(record))).toEqual(record);
@@ -426,7 +426,7 @@ describe("an invalid record is reported, never served", () => {
     );
   });
 
-  test(`any bytes either decode or fail with a specific error (seed ${seed})`, () => {
+  test(`any bytes either decode or fail with a specific error (seed ${seed})`, async () => {
     const noise = fc.oneof(
       fc.uint8Array({ maxLength: 60 }),
       fc
@@ -445,7 +445,7 @@ describe("an invalid record is reported, never served", () => {
       (one: Uint8Array) => decodeAlarm(alarmAt, one),
       (one: Uint8Array) => decodeAlarm(one, encodeAlarm()),
     ];
-    fc.assert(
+    await fc.assert(
       fc.property(noise, (one) => {
         for (const decode of decoders) {
           try {

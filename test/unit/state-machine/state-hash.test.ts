@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { StateHash } from "../../../src/state-machine/state-hash.ts";
 import { FROZEN } from "../../support/frozen.ts";
@@ -43,8 +43,8 @@ describe("StateHash", () => {
     expect(ofAllLengths, FROZEN).toBe("48bd4f67c383c5c9");
   });
 
-  test(`bytes hash as their length and their words, at any alignment (seed ${seed})`, () => {
-    fc.assert(
+  test(`bytes hash as their length and their words, at any alignment (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(
         fc.uint8Array({ minLength: 16, maxLength: 600 }),
         fc.nat({ max: 8 }),
@@ -104,8 +104,8 @@ describe("StateHash", () => {
     expect(new Set(numbers.map((one) => of((hash) => hash.number(one)))).size).toBe(numbers.length);
   });
 
-  test(`changes with any single flipped bit (seed ${seed})`, () => {
-    fc.assert(
+  test(`changes with any single flipped bit (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 1, maxLength: 40 }), fc.nat(), fc.nat({ max: 7 }), (data, at, bit) => {
         const other = data.slice();
         other[at % data.length]! ^= 1 << bit;

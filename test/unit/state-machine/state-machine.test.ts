@@ -3,7 +3,7 @@
  * it is sliced, restarted, compacted or transferred.
  */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { InvariantError } from "../../../src/base/assert.ts";
 import { clusterId, leaseId, logIndex, memberId, NO_CLUSTER, term } from "../../../src/base/ids.ts";
@@ -174,9 +174,9 @@ test.for<[string, Command]>([
 });
 
 describe("one log, one state", () => {
-  test(`slices of any size give the same results and hashes, and reads continue meanwhile (seed ${seed})`, () => {
+  test(`slices of any size give the same results and hashes, and reads continue meanwhile (seed ${seed})`, async () => {
     let interrupted = 0;
-    fc.assert(
+    await fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
         const { results: answers, hashes } = reference(commands);
@@ -203,8 +203,8 @@ describe("one log, one state", () => {
     expect(interrupted).toBeGreaterThan(budget(75, 300));
   });
 
-  test(`restarts, compaction steps and slices do not affect any hash (seed ${seed})`, () => {
-    fc.assert(
+  test(`restarts, compaction steps and slices do not affect any hash (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
         const { results: answers, hashes } = reference(commands);
@@ -220,14 +220,14 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`a crash goes back to the last flush and replays to the same state (seed ${seed})`, () => {
-    fc.assert(
+  test(`a crash goes back to the last flush and replays to the same state (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
         const { results: answers, hashes } = reference(commands);
         let member = new Member();
         let flushed = { state: member.flushed(), index: 0 };
-        for (let crashes = 0, i = 0; i < commands.length; ) {
+        for (let crashes = 0, i = 0; i < commands.length;) {
           const at = member.machine.applied.index;
           if (random() < 0.3) flushed = { state: member.flushed(), index: at };
           if (random() < 0.2 && crashes++ < 5) {
@@ -254,8 +254,8 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`a snapshot at any entry plus the rest of the log equals the whole log (O13; seed ${seed})`, () => {
-    fc.assert(
+  test(`a snapshot at any entry plus the rest of the log equals the whole log (O13; seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(log, fc.nat(), fc.integer(), (commands, cut, chance) => {
         const random = prng(chance);
         const { results: answers, hashes, states } = reference(commands);
@@ -284,8 +284,8 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`batched requests behave as they do alone, even with crashes in mid-entry (seed ${seed})`, () => {
-    fc.assert(
+  test(`batched requests behave as they do alone, even with crashes in mid-entry (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(log, fc.integer(), (commands, chance) => {
         const random = prng(chance);
         const { results: answers } = reference(commands);
@@ -305,13 +305,13 @@ describe("one log, one state", () => {
         let member = new Member();
         let flushed = { state: member.flushed(), index: 0 };
         const hashes = [steady.machine.stateHash];
-        for (let crashes = 0; member.machine.applied.index < groups.length; ) {
+        for (let crashes = 0; member.machine.applied.index < groups.length;) {
           const at = member.machine.applied.index;
           if (random() < 0.3) flushed = { state: member.flushed(), index: at };
           const crashesAt = random() < 0.2 && crashes++ < 5 ? randomInt(random, 0, 4) : Infinity;
           const first = groups.slice(0, at).reduce((sum, group) => sum + group.length, 0);
           const got: Applied[] = [];
-          for (const group = begin(member); got.length < group.length && got.length < crashesAt; ) {
+          for (const group = begin(member); got.length < group.length && got.length < crashesAt;) {
             const applied = member.machine.step(randomInt(random, 1, 4));
             if (applied !== undefined) got.push(applied);
             if (applied?.isLast !== true) expect(member.machine.applied.index).toBe(at);
@@ -324,7 +324,7 @@ describe("one log, one state", () => {
             continue;
           }
           if (steady.machine.applied.index === at) {
-            for (let left = begin(steady).length; left > 0; ) if (steady.machine.step(1_000_000)) left -= 1;
+            for (let left = begin(steady).length; left > 0;) if (steady.machine.step(1_000_000)) left -= 1;
             hashes.push(steady.machine.stateHash);
           }
           expect(member.machine.stateHash).toBe(hashes[at + 1]);
@@ -334,8 +334,8 @@ describe("one log, one state", () => {
     );
   });
 
-  test(`the proposer's decoded form and the followers' bytes give the same state (seed ${seed})`, () => {
-    fc.assert(
+  test(`the proposer's decoded form and the followers' bytes give the same state (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(log, (commands) => {
         const { results: answers, hashes } = reference(commands);
         const { machine } = new Member();
@@ -486,8 +486,8 @@ describe("results", () => {
   });
   const txn = (...success: TxnRequest["success"]): TxnRequest => ({ kind: "txn", compare: [], success, failure: [] });
 
-  test(`are built only if a caller waits, and the state is the same (seed ${seed})`, () => {
-    fc.assert(
+  test(`are built only if a caller waits, and the state is the same (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(log, (commands) => {
         const { results: answers, hashes, states } = reference(commands);
         const member = new Member();

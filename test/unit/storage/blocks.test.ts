@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8, get32, toHex } from "../../../src/base/bytes.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
@@ -61,75 +61,80 @@ describe("blocks of revisions", () => {
     );
   });
 
-  test(`packed revisions can be found and iterated, except for dropped ones (seed ${seed})`, () => {
+  test(`packed revisions can be found and iterated, except for dropped ones (seed ${seed})`, async () => {
     const step = fc.tuple(
       fc.constantFrom(1, 1, 1, 1, 2),
       fc.constantFrom(1, 1, 1, 1, 1, 4),
       fc.constantFrom(9, 40, 300, 3_000),
     );
-    fc.assert(
-      fc.property(fc.array(step, { maxLength: 120 }), fc.infiniteStream(fc.boolean()), (steps, drops) => {
-        const revisions: (readonly [number, number, Uint8Array])[] = [];
-        let main = 2 ** 32 - 50;
-        for (const [gap, subs, bytes] of steps) {
-          main += gap;
-          for (let sub = 0; sub < subs; sub++) revisions.push([main, sub, encodeUtf8(`${main}.${sub}`.padEnd(bytes))]);
-        }
-        const { records, blocks } = pack(revisions);
-        const stored = new Map(records.map(([key, value]) => [toHex(key), value]));
-        for (const [key, value] of records) expect(openRecord(key, value, checksum)).toBeDefined();
-        const directory = new Blocks();
-        directory.change(blocks, new Set());
-        const live: string[] = [];
-        const isInBlock = (name: string): boolean => {
-          const [at, sub] = name.split(".").map(Number);
-          return directory.find(at!, sub!) !== undefined;
-        };
-        for (const [at, sub, payload] of revisions) {
-          const run = directory.find(at, sub);
-          if (run === undefined) {
-            expect(openRecord(revisionKey(at, sub), stored.get(toHex(revisionKey(at, sub)))!, checksum)).toEqual(
-              payload,
-            );
-            live.push(`${at}.${sub}`);
-            continue;
+    await fc.assert(
+      fc.property(
+        fc.array(step, { maxLength: 120 }),
+        fc.iterator(fc.boolean(), { minLength: Infinity }),
+        (steps, drops) => {
+          const revisions: (readonly [number, number, Uint8Array])[] = [];
+          let main = 2 ** 32 - 50;
+          for (const [gap, subs, bytes] of steps) {
+            main += gap;
+            for (let sub = 0; sub < subs; sub++)
+              revisions.push([main, sub, encodeUtf8(`${main}.${sub}`.padEnd(bytes))]);
           }
-          const place = run.slotOf(at, sub);
-          expect(recordIn(stored.get(toHex(run.key))!, place).subarray(RECORD_CRC_BYTES)).toEqual(payload);
-          if (drops.next().value) run.drop(place, payload.length + 17);
-          else live.push(`${at}.${sub}`);
-        }
-        for (const [at, sub] of [
-          [main + 1, 0],
-          [2 ** 32 - 50, 0],
-          [main, 4],
-        ] as const)
-          expect(directory.find(at, sub)).toBeUndefined();
+          const { records, blocks } = pack(revisions);
+          const stored = new Map(records.map(([key, value]) => [toHex(key), value]));
+          for (const [key, value] of records) expect(openRecord(key, value, checksum)).toBeDefined();
+          const directory = new Blocks();
+          directory.change(blocks, new Set());
+          const live: string[] = [];
+          const isInBlock = (name: string): boolean => {
+            const [at, sub] = name.split(".").map(Number);
+            return directory.find(at!, sub!) !== undefined;
+          };
+          for (const [at, sub, payload] of revisions) {
+            const run = directory.find(at, sub);
+            if (run === undefined) {
+              expect(openRecord(revisionKey(at, sub), stored.get(toHex(revisionKey(at, sub)))!, checksum)).toEqual(
+                payload,
+              );
+              live.push(`${at}.${sub}`);
+              continue;
+            }
+            const place = run.slotOf(at, sub);
+            expect(recordIn(stored.get(toHex(run.key))!, place).subarray(RECORD_CRC_BYTES)).toEqual(payload);
+            if (drops.next().value) run.drop(place, payload.length + 17);
+            else live.push(`${at}.${sub}`);
+          }
+          for (const [at, sub] of [
+            [main + 1, 0],
+            [2 ** 32 - 50, 0],
+            [main, 4],
+          ] as const)
+            expect(directory.find(at, sub)).toBeUndefined();
 
-        const notes = blocks.filter((run) => run.live < run.count).map((run): Stored => [run.noteKey, run.note]);
-        const unpacker = new Unpacker();
-        const told: string[] = [];
-        for (const [key, value] of [...notes, ...records]) {
-          const isPacked = unpacker.take(key, value.slice(), (at, sub, record, isDropped) => {
-            expect(Buffer.from(record.subarray(RECORD_CRC_BYTES)).toString().trimEnd()).toBe(`${at}.${sub}`);
-            if (!isDropped) told.push(`${at}.${sub}`);
-          });
-          if (!isPacked) told.push(Buffer.from(value.subarray(RECORD_CRC_BYTES)).toString().trimEnd());
-        }
-        expect(told).toEqual(live);
-        const summary = (list: typeof blocks) =>
-          list.map(({ key, count, live, dead, deadBytes }) => [toHex(key), count, live, dead, deadBytes]);
-        expect(summary(unpacker.blocks)).toEqual(summary(blocks));
+          const notes = blocks.filter((run) => run.live < run.count).map((run): Stored => [run.noteKey, run.note]);
+          const unpacker = new Unpacker();
+          const told: string[] = [];
+          for (const [key, value] of [...notes, ...records]) {
+            const isPacked = unpacker.take(key, value.slice(), (at, sub, record, isDropped) => {
+              expect(Buffer.from(record.subarray(RECORD_CRC_BYTES)).toString().trimEnd()).toBe(`${at}.${sub}`);
+              if (!isDropped) told.push(`${at}.${sub}`);
+            });
+            if (!isPacked) told.push(Buffer.from(value.subarray(RECORD_CRC_BYTES)).toString().trimEnd());
+          }
+          expect(told).toEqual(live);
+          const summary = (list: typeof blocks) =>
+            list.map(({ key, count, live, dead, deadBytes }) => [toHex(key), count, live, dead, deadBytes]);
+          expect(summary(unpacker.blocks)).toEqual(summary(blocks));
 
-        const again = new Unpacker();
-        const left: string[] = [];
-        for (const run of blocks) {
-          const record = run.rewritten(stored.get(toHex(run.key))!);
-          again.take(run.key, record, (at, sub, _record, isDropped) => left.push(`${at}.${sub} ${isDropped}`));
-        }
-        expect(left).toEqual(live.filter((name) => isInBlock(name)).map((name) => `${name} false`));
-        expect(summary(again.blocks)).toEqual(summary(blocks));
-      }),
+          const again = new Unpacker();
+          const left: string[] = [];
+          for (const run of blocks) {
+            const record = run.rewritten(stored.get(toHex(run.key))!);
+            again.take(run.key, record, (at, sub, _record, isDropped) => left.push(`${at}.${sub} ${isDropped}`));
+          }
+          expect(left).toEqual(live.filter((name) => isInBlock(name)).map((name) => `${name} false`));
+          expect(summary(again.blocks)).toEqual(summary(blocks));
+        },
+      ),
       { seed, numRuns: 20 },
     );
   });

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { KeyspaceChecksum } from "../../../src/storage/keyspace-checksum.ts";
@@ -69,9 +69,9 @@ describe("KeyspaceChecksum", () => {
     );
   });
 
-  test(`matches the set of records, also after encoding and decoding (seed ${seed})`, () => {
+  test(`matches the set of records, also after encoding and decoding (seed ${seed})`, async () => {
     const operation = fc.tuple(fc.nat(5), fc.nat(3), fc.boolean(), fc.boolean());
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(operation), (operations) => {
         const held = new Map<string, readonly [Uint8Array, Uint8Array]>();
         let keyspaceChecksum = new KeyspaceChecksum();
@@ -94,13 +94,13 @@ describe("KeyspaceChecksum", () => {
     );
   });
 
-  test(`random bytes are decoded or rejected, and a wrong length is rejected (seed ${seed})`, () => {
+  test(`random bytes are decoded or rejected, and a wrong length is rejected (seed ${seed})`, async () => {
     const bytes = encoded(checksumOf([revision(1), lease(1, 1)]));
     expect(() => KeyspaceChecksum.decode(Uint8Array.from([...bytes, 0]), 3)).toThrow(RangeError);
     for (let length = 0; length < bytes.length; length++) {
       expect(() => KeyspaceChecksum.decode(bytes.subarray(0, length), 3)).toThrow(RangeError);
     }
-    fc.assert(
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 70 }), (random) => {
         try {
           KeyspaceChecksum.decode(random, 0);

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { type RecordName, RevisionList, revisionKey, revisionName } from "../../../src/storage/revision-list.ts";
 import { ABSENT } from "../../../src/storage/value-cache.ts";
@@ -23,9 +23,9 @@ describe("RevisionList", () => {
     expect(list.recordAt(5_000)).toBe(ABSENT);
   });
 
-  test(`finds exactly the revisions that were pushed or merged from another list (seed ${seed})`, () => {
+  test(`finds exactly the revisions that were pushed or merged from another list (seed ${seed})`, async () => {
     const step = fc.tuple(fc.nat(3), fc.integer({ min: 1, max: 3 }));
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), fc.nat(60), (steps, cut) => {
         const [run, second] = [new RevisionList(), new RevisionList()];
         const pushed = new Map<RecordName, Uint8Array>();

@@ -3,7 +3,7 @@
  * test/integration/snapshot.test.ts.
  */
 import { createHash } from "node:crypto";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
@@ -75,13 +75,10 @@ describe("a snapshot file", () => {
     const whole = await read([file.length]);
     expect(whole[0]).toHaveLength(6);
     await fc.assert(
-      fc.asyncProperty(
-        fc.array(fc.integer({ min: 500, max: 90_000 }), { minLength: 1, maxLength: 5 }),
-        async (sizes) => {
-          expect(await read(sizes)).toEqual(whole);
-          expect(await inspectSnapshot(inPieces(file, sizes), checksum)).toEqual(whole[1]);
-        },
-      ),
+      fc.property(fc.array(fc.integer({ min: 500, max: 90_000 }), { minLength: 1, maxLength: 5 }), async (sizes) => {
+        expect(await read(sizes)).toEqual(whole);
+        expect(await inspectSnapshot(inPieces(file, sizes), checksum)).toEqual(whole[1]);
+      }),
       { seed, numRuns: 20 },
     );
   });

@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import type { DatabaseSnapshot } from "../../../src/platform/disk.ts";
@@ -54,7 +54,7 @@ describe("a snapshot's stream", () => {
 
   test(`chunks carry their session and offset, hold at most 64 KiB, and add up (seed ${seed})`, async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(fc.tuple(fc.uint8Array({ maxLength: 20 }), fc.nat(150_000)), { maxLength: 8 }),
         fc.nat(),
         async (sizes, session) => {
@@ -109,8 +109,8 @@ describe("a snapshot's stream", () => {
     }
   });
 
-  test(`random bytes with a matching checksum are decoded, or rejected with a specific error (seed ${seed})`, () => {
-    fc.assert(
+  test(`random bytes with a matching checksum are decoded, or rejected with a specific error (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ minLength: 24, maxLength: 60 }), (bytes) => {
         new DataView(bytes.buffer, bytes.byteOffset).setUint32(0, checksum(bytes.subarray(4)));
         try {

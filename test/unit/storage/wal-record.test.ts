@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { fromByteString, toHex } from "../../../src/base/bytes.ts";
 import { clusterId, logIndex, memberId, term } from "../../../src/base/ids.ts";
@@ -137,8 +137,8 @@ describe("a WAL record", () => {
     );
   });
 
-  test(`a reused buffer leaves no trace in it (seed ${seed})`, () => {
-    fc.assert(
+  test(`a reused buffer leaves no trace in it (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(record, fc.nat({ max: 600 }), (one, size) => {
         const { bytes, crc } = encodeRecord(KEY, one, 1, checksum, new Uint8Array(size).fill(0xff));
         const fresh = encodeRecord(KEY, one, 1, checksum);
@@ -204,8 +204,8 @@ describe("a WAL record", () => {
     expect(decodeRecord(KEY, withCrc(bytes, change), checksum).kind).toBe("corrupt");
   });
 
-  test(`decode after encode is identity (seed ${seed})`, () => {
-    fc.assert(
+  test(`decode after encode is identity (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(record, fc.nat(), counter, (one, previous, number) => {
         const { bytes, crc } = encodeRecord(recordKey(number), one, previous, checksum);
         expect(decodeRecord(recordKey(number), bytes, checksum)).toEqual({
@@ -219,8 +219,8 @@ describe("a WAL record", () => {
     );
   });
 
-  test(`random bytes never crash the decoder, with or without a matching checksum (seed ${seed})`, () => {
-    fc.assert(
+  test(`random bytes never crash the decoder, with or without a matching checksum (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 220 }), fc.boolean(), (bytes, fits) => {
         if (fits && bytes.length >= 12) bytes[4] = RECORD_VERSION;
         const given = fits && bytes.length >= 12 ? withCrc(bytes, () => {}) : bytes;

@@ -527,7 +527,7 @@ describe("a silent server", () => {
     await rig.world.runFor(2_000);
     rig.world.network.cut("server", "client");
     const begun = rig.world.clock.now();
-    for (let code: unknown = "TIMEOUT"; code === "TIMEOUT"; ) {
+    for (let code: unknown = "TIMEOUT"; code === "TIMEOUT";) {
       code = (await rig.failure(channel.call(put("a"), { timeoutMs: 50 }))).error.code;
       await rig.world.runFor(pauseMs);
       expect(rig.world.clock.now() - begun).toBeLessThan(6_000);

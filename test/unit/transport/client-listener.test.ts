@@ -1,7 +1,6 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { type LeaseId, memberId, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import type { LeaderChange } from "../../../src/protocol/channel.ts";
@@ -88,7 +87,7 @@ describe("the hello", () => {
   });
 
   test("is sent once the cluster is bootstrapped, since its id is unknown before", async () => {
-    const begun = deferred<void>();
+    const begun = Promise.withResolvers<void>();
     const rig = await Rig.open({ bootstrapped: begun.promise });
     const raw = await rig.raw();
     raw.send(hello());
@@ -100,7 +99,7 @@ describe("the hello", () => {
   });
 
   test("waits for the bootstrap with one reaction for all connections, because a promise keeps each one", async () => {
-    const begun = deferred<void>();
+    const begun = Promise.withResolvers<void>();
     const rig = await Rig.open({ bootstrapped: begun.promise });
     const then = vi.spyOn(begun.promise, "then");
     const raws = [await rig.raw(), await rig.raw()];
@@ -245,7 +244,7 @@ describe("protocol violations", () => {
       fc.constantFrom(call(1), call(2), hello(), [FROM_CLIENT.ping], [FROM_CLIENT.cancel, 0, 0, 0, 1]),
     );
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.array(message, { maxLength: 5 }),
         fc.boolean(),
         fc.uint8Array({ maxLength: 3 }),

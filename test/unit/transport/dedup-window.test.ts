@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { DedupWindow } from "../../../src/transport/dedup-window.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -6,8 +6,8 @@ import { testSeed } from "../../support/seed.ts";
 const seed = testSeed();
 
 describe("DedupWindow", () => {
-  test(`behaves like a set of all numbers within the window (seed ${seed})`, () => {
-    fc.assert(
+  test(`behaves like a set of all numbers within the window (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 1, max: 200 }), { maxLength: 400 }), (numbers) => {
         const dedup = new DedupWindow();
         const seen = new Set<number>();
@@ -20,8 +20,8 @@ describe("DedupWindow", () => {
     );
   });
 
-  test(`accepts no number twice, however far numbers jump (seed ${seed})`, () => {
-    fc.assert(
+  test(`accepts no number twice, however far numbers jump (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(fc.integer({ min: 0, max: 5_000 }), { maxLength: 300 }), (numbers) => {
         const dedup = new DedupWindow();
         const taken = numbers.filter((number) => dedup.isFirst(number));

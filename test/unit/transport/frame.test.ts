@@ -1,4 +1,4 @@
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { decodeFrame, encodeFrame, MESSAGE_OVERHEAD } from "../../../src/transport/frame.ts";
 import { FROZEN } from "../../support/frozen.ts";
@@ -19,8 +19,8 @@ describe("frames", () => {
     expect(encodeFrame([])).toEqual(new Uint8Array(0));
   });
 
-  test(`decode after encode is identity, and costs four bytes a message (seed ${seed})`, () => {
-    fc.assert(
+  test(`decode after encode is identity, and costs four bytes a message (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.array(fc.uint8Array({ maxLength: 300 })), (messages) => {
         const frame = encodeFrame(messages);
         expect(decoded(frame)).toEqual(messages);
@@ -47,8 +47,8 @@ describe("frames", () => {
     }
   });
 
-  test(`any bytes are messages or a RangeError (seed ${seed})`, () => {
-    fc.assert(
+  test(`any bytes are messages or a RangeError (seed ${seed})`, async () => {
+    await fc.assert(
       fc.property(fc.uint8Array({ maxLength: 60 }), (bytes) => {
         try {
           expect(encodeFrame(decoded(bytes))).toEqual(bytes);

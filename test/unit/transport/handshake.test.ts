@@ -1,5 +1,5 @@
 import { createHmac } from "node:crypto";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { encodeUtf8, viewOf } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
@@ -403,7 +403,7 @@ describe("Handshake", () => {
 
   test(`arbitrary frames at any step end the handshake or leave it waiting (seed ${seed})`, async () => {
     await fc.assert(
-      fc.asyncProperty(
+      fc.property(
         fc.integer({ min: 0, max: 3 }),
         fc.array(
           fc.oneof(

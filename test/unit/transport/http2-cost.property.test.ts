@@ -1,5 +1,5 @@
 /** Whatever frames a client sends, an HTTP/2 connection's time, memory and output are linear in the bytes received. */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { Http2Connection } from "../../../src/transport/http2/connection.ts";
@@ -91,7 +91,7 @@ function microsecondsPerByte(runs: readonly Run[]): number {
   return time / (received + 20_000);
 }
 
-test("time, memory and output are linear in the bytes received", () => {
+test("time, memory and output are linear in the bytes received", async () => {
   const plain: Run[] = [{ kind: "request", n: 0, count: 5_000 }];
   const limit = TIME_FACTOR * Math.max(microsecondsPerByte(plain), microsecondsPerByte(plain));
   const kinds = Object.keys(FRAMES) as Run["kind"][];
@@ -100,7 +100,7 @@ test("time, memory and output are linear in the bytes received", () => {
     n: fc.integer({ min: 1, max: 500 }),
     count: fc.integer({ min: 1, max: 90 }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(run, { minLength: 1, maxLength: 6 }), (runs) => {
       // The lower of two measurements counts, because the garbage collector may run during one.
       return microsecondsPerByte(runs) <= limit || microsecondsPerByte(runs) <= limit;

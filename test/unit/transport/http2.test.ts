@@ -1,6 +1,6 @@
 import { type ClientHttp2Session, connect, type IncomingHttpHeaders } from "node:http2";
 import { Duplex } from "node:stream";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { afterEach, describe, expect, test } from "vitest";
 import { concatBytes, encodeUtf8, get32 } from "../../../src/base/bytes.ts";
 import type { HttpExchange } from "../../../src/transport/http-exchange.ts";
@@ -120,7 +120,7 @@ class Peer {
   read(capacity: number = 1 << 20): { type: number; flags: number; id: number; payload: Uint8Array }[] {
     const bytes = concatBytes(this.connection.output(capacity));
     const frames = [];
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const end = at + 9 + (get32(bytes, at) >>> 8);
       frames.push({
         type: bytes[at + 3]!,
@@ -153,7 +153,7 @@ describe("HTTP/2 with Node's client", () => {
     });
     const cuts = fc.oneof(fc.integer({ min: 9, max: 100 }), fc.integer({ min: 1_000, max: 70_000 }));
     await fc.assert(
-      fc.asyncProperty(fc.array(request, { minLength: 1, maxLength: 8 }), cuts, async (requests, size) => {
+      fc.property(fc.array(request, { minLength: 1, maxLength: 8 }), cuts, async (requests, size) => {
         const session = nodeClient(size);
         await Promise.all(
           requests.map(async ({ path, said, pieces }) => {

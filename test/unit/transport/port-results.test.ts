@@ -1,7 +1,6 @@
 /** The results of reads on the port to a member's thread, on virtual time. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { deferred } from "../../../src/base/deferred.ts";
 import { NO_CLUSTER, NO_LEASE, revision } from "../../../src/base/ids.ts";
 import { encodeKeyValues } from "../../../src/protocol/fast-path.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/requests.ts";
@@ -75,7 +74,7 @@ test("results and events cross the port before the cluster has an id", async () 
   for (const name of cluster.names) cluster.start(name);
   await world.until(() => cluster.server("n1") !== undefined, timeoutMs);
   const channel = new SimulatedPort(cluster.server("n1")!).channels.open(undefined);
-  const created = deferred<WireWatchResponse>();
+  const created = Promise.withResolvers<WireWatchResponse>();
   channel.watch({ receive: created.resolve, ended: created.reject }).request({ kind: "create", key: key(0) });
   const read = channel.call({ ...ONE, serializable: true }, { timeoutMs });
   const responses = await world.settle(Promise.all([read, created.promise]));

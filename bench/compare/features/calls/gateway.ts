@@ -53,7 +53,7 @@ export function gatewayCaller(endpoint: string): Caller {
         return (await post("kv/range", { ...range, ...sort, keys_only: call.keysOnly })).kvs.length;
       }
       case "list":
-        for (let [size, from] = [0, call.key]; ; ) {
+        for (let [size, from] = [0, call.key]; ;) {
           const { kvs, more } = await post("kv/range", { ...rangeOf(call.key), key: base64(from), limit: PAGE_KEYS });
           size += kvs.length;
           if (!more) return size;

@@ -61,7 +61,7 @@ export class LevelDbLog implements DatabaseLog {
       }
       return withoutHeaders(page.subarray(at - pageAt), at, length);
     };
-    for (const end = this.#count + STEP_RECORDS; this.#count < end; ) {
+    for (const end = this.#count + STEP_RECORDS; this.#count < end;) {
       const before = this.#count;
       const header = peek(this.#next, BATCH_HEADER_BYTES);
       if (header.length < BATCH_HEADER_BYTES) return false;
@@ -151,7 +151,7 @@ function withoutHeaders(raw: Uint8Array, at: number, length: number): Uint8Array
   if (Math.min(raw.length, length) <= firstSpace) return raw.subarray(0, length);
   const bytes = new Uint8Array(length);
   let filled = 0;
-  for (let from = 0, space = firstSpace; from < raw.length && filled < length; ) {
+  for (let from = 0, space = firstSpace; from < raw.length && filled < length;) {
     const part = raw.subarray(from, Math.min(from + space, from + length - filled));
     bytes.set(part, filled);
     filled += part.length;

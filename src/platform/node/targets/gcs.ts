@@ -89,7 +89,7 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
     // A session ignores the bytes that it has already. So a retry or a copy can send the whole part again.
     async putPart({ id }, { offset, body, isLast }, signal) {
       const end = offset + body.length;
-      for (let from = offset; ; ) {
+      for (let from = offset; ;) {
         const headers = { "content-range": `bytes ${from}-${end - 1}/${isLast ? end : "*"}` };
         const call = { ...session("PUT", id), headers, body: body.subarray(from - offset) };
         const response = (await send(call, signal, isLast ? [200, 201, 308] : [308])).resume();

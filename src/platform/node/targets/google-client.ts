@@ -71,7 +71,7 @@ export function googleClient(endpoint: string, httpsAgent: Agent | undefined): G
       if (method !== "GET") options.headers["content-length"] = `${body?.length ?? 0}`;
       const sent = request(url, options, resolve).on("error", reject);
       let open: { destroy(error: Error): void } = sent.once("response", (received) => (open = received));
-      // Not the option `signal`: it can end a body early without an error, and in Node.js 20 cause an uncaught exception.
+      // Not the option `signal`: it can end a body early without an error.
       const unsubscribe = onceAborted(signal, () => open.destroy(signal.reason));
       sent.once("close", unsubscribe).end(body);
     });

@@ -311,7 +311,7 @@ async function upload(
   };
   try {
     for await (const chunk of chunks) {
-      for (let from = 0; from < chunk.length; ) {
+      for (let from = 0; from < chunk.length;) {
         if (length === PART_BYTES) await sendPart(false);
         const piece = chunk.subarray(from, from + PART_BYTES - length);
         buffer.set(piece, length);
@@ -361,7 +361,7 @@ async function* download(
   const silence = new Error("the download has stalled");
   let { body } = first;
   const watch = (): Timer => pauseAwareTimeout(clock, SILENCE_MS, () => body.destroy(silence));
-  for (let offset = 0, breaks = 0; ; ) {
+  for (let offset = 0, breaks = 0; ;) {
     let timer = watch();
     try {
       for await (const chunk of body) {

@@ -8,7 +8,7 @@ const user = process.env.ETCD_USER!;
 const client = new Etcd3({ hosts, auth: { username: user, password: user } });
 
 for await (const key of createInterface({ input: process.stdin })) {
-  for (let isWritten = false; !isWritten; ) {
+  for (let isWritten = false; !isWritten;) {
     try {
       await client.put(key).value("x").exec();
       isWritten = true;

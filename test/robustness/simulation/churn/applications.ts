@@ -1,5 +1,4 @@
 /** The application in each replica of a churn run. It runs the usual workloads through the replica's own client. */
-import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { StoreError } from "../../../../src/base/errors.ts";
 import { randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
@@ -34,7 +33,7 @@ interface Instance {
   readonly host: string;
   readonly client: Client;
   /** One for each call in flight. It rejects when the process exits. */
-  readonly calls: Set<Deferred<never>>;
+  readonly calls: Set<PromiseWithResolvers<never>>;
   contender?: ContenderWorkload;
   watches?: WatchWorkload;
   /** A load balancer sends it requests from when it is first ready, until it gets SIGTERM. */
@@ -68,7 +67,7 @@ export class Applications {
       const serving = [...this.#running].filter(({ isServing, pause }) => isServing && pause === undefined);
       if (serving.length === 0) throw new StoreError("UNAVAILABLE");
       const { host, client, calls } = serving[randomInt(random, 0, serving.length - 1)]!;
-      const exit = deferred<never>();
+      const exit = Promise.withResolvers<never>();
       const sentAt = clock.now();
       const onAcknowledged = request.kind === "put" ? onPut() : undefined;
       calls.add(exit);

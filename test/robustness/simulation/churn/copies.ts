@@ -30,7 +30,7 @@ export async function startCopies(fleet: Fleet): Promise<string[]> {
   fleet.failTarget(fault);
   await world.settle(Promise.all(pods.map(({ host, name }) => copies.start(host, { name }))));
   const leads = async (ms: number): Promise<boolean> => {
-    for (const end = world.clock.now() + ms; world.clock.now() < end && !copies.leader; ) await world.runFor(250);
+    for (const end = world.clock.now() + ms; world.clock.now() < end && !copies.leader;) await world.runFor(250);
     return copies.leader !== undefined;
   };
   let hasLed = await leads(20_000 * random());

@@ -1,7 +1,6 @@
 /** The platform of a churn run. It starts and stops replicas, and knows the truth about their disks and the quorum. */
 
 import { GATHER_LAST_MS } from "../../../../src/autopilot/decide.ts";
-import { type Deferred, deferred } from "../../../../src/base/deferred.ts";
 import { messageOf, StoreError } from "../../../../src/base/errors.ts";
 import { type ClusterId, formatId, type MemberId, NO_CLUSTER } from "../../../../src/base/ids.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
@@ -49,7 +48,7 @@ export interface Pod {
 }
 
 interface Process {
-  readonly exited: Deferred<void>;
+  readonly exited: PromiseWithResolvers<void>;
   application: Application | undefined;
   member: Server | undefined;
   /** When it got SIGTERM. */
@@ -194,7 +193,12 @@ export class Fleet implements FaultControls {
     if (pod === undefined || pod.isDoomed || pod.process !== undefined) return;
     if (this.running.some(({ url }) => url === pod.url)) return;
     const { bootstrap, voters, standbys, swapAfterMs, stabilizationMs, closeTimeoutMs, note, launch } = this.options;
-    const process: Process = { exited: deferred(), application: undefined, member: undefined, closingSince: undefined };
+    const process: Process = {
+      exited: Promise.withResolvers(),
+      application: undefined,
+      member: undefined,
+      closingSince: undefined,
+    };
     pod.process = process;
     pod.isSealed = false;
     note("boot", host, pod.url);

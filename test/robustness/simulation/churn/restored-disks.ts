@@ -27,7 +27,7 @@ export async function restoreDisks(
     (await world.settle(client().put("restored", value), LIMIT_MS)).header.revision;
   const get = (): Promise<string | undefined> => world.settle(client().getText("restored"), LIMIT_MS);
   const holdsSoon = async (holds: () => boolean): Promise<boolean> => {
-    for (const end = world.clock.now() + LIMIT_MS; world.clock.now() < end && !holds(); ) await world.runFor(250);
+    for (const end = world.clock.now() + LIMIT_MS; world.clock.now() < end && !holds();) await world.runFor(250);
     return holds();
   };
   const isBackedUp = (revision: number) => holdsSoon(() => backupsOf(fleet).some((each) => each.revision >= revision));

@@ -150,7 +150,7 @@ export async function simulateChurn(options: ChurnOptions): Promise<SimReport> {
   const limitMs = RECOVERY_MS + 2 * (8 * swapAfterMs + stabilizationMs);
   // Look once in a while, because `world.until` would ask after every event.
   const recovers = async (): Promise<boolean> => {
-    for (const end = clock.now() + limitMs; clock.now() < end && !hasRecovered(fleet); ) await world.runFor(250);
+    for (const end = clock.now() + limitMs; clock.now() < end && !hasRecovered(fleet);) await world.runFor(250);
     return hasRecovered(fleet);
   };
   const isRecovered = await recovers();

@@ -1,10 +1,11 @@
 /** Runs a generated program on a simulated cluster. Throws if it violates a guarantee. */
 
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { StoreError } from "../../../../src/base/errors.ts";
 import { op } from "../../../../src/client/txn.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import { budget } from "../../../support/budget.ts";
+import { runDetailsOf } from "../../../support/run-details.ts";
 import { testSeed } from "../../../support/seed.ts";
 import { Holders } from "./holders.ts";
 import { busyLoop, leaveIterator } from "./loops.ts";
@@ -24,10 +25,10 @@ export class Violation extends Error {}
 
 export function checkProperty(name: PropertyName): Promise<fc.RunDetails<[readonly Step[], number]>> {
   const seeds = fc.noShrink(fc.integer({ min: 1, max: 1_000 }));
-  return fc.check(fc.asyncProperty(PROGRAMS[name], seeds, runProgram), {
+  return runDetailsOf<[readonly Step[], number]>(fc.property(PROGRAMS[name], seeds, runProgram), {
     seed: testSeed(),
     numRuns: RUNS,
-    unbiased: true,
+    plugins: [fc.unbiased()],
   });
 }
 

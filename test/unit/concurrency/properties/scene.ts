@@ -1,7 +1,6 @@
 /** The simulated cluster and machines on which one generated program runs, and what the oracles know of the run. */
 
 import { getEventListeners } from "node:events";
-import { deferred } from "../../../../src/base/deferred.ts";
 import { Client } from "../../../../src/client/client.ts";
 import { SnapshotStream } from "../../../../src/client/snapshot.ts";
 import { op } from "../../../../src/client/txn.ts";
@@ -180,7 +179,7 @@ export class Scene {
 
 /** Sleeps on the machine, but not after `signal` has aborted. */
 export function work({ clock }: Machine, ms: number, signal: AbortSignal): Promise<void> {
-  const over = deferred<void>();
+  const over = Promise.withResolvers<void>();
   clock.after(ms, over.resolve);
   if (signal.aborted) over.resolve();
   signal.addEventListener("abort", () => over.resolve(), { once: true });

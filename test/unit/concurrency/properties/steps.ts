@@ -2,7 +2,7 @@
  * Programs that call the concurrency API as applications do. A program is plain data, so that fast-check can shrink it,
  * with its faults and delays. Each step starts `afterMs` after the one before, and does not wait for it.
  */
-import fc from "fast-check";
+import * as fc from "fast-check";
 import type { Isolation } from "../../../../src/concurrency/stm.ts";
 
 /** How the caller gives up. */
