@@ -178,7 +178,7 @@ export class Sandbox {
 }
 
 const callbacks = {
-  // Newer releases of Node.js then skip the hook for promises, which is much faster.
+  // Node.js then skips the hook for promises, which is much faster.
   trackPromises: false,
   init(_id: number, type: string, _trigger: number, resource: object): void {
     if (type === "PROMISE" || type === "SimulatedTimer") return;
@@ -239,8 +239,25 @@ function patchTimeOrigin(owner: { readonly timeOrigin: number }): () => void {
   return () => void Reflect.deleteProperty(owner, "timeOrigin");
 }
 
+const wallNow = (host: SandboxHost): number => Math.floor(host.wallNow());
+
+function patchTemporal(): (() => void)[] {
+  // Node.js can be built without it.
+  if (typeof Temporal === "undefined") return [];
+  const { Instant, Now } = Temporal;
+  const instant = (host: SandboxHost): Temporal.Instant => Instant.fromEpochMilliseconds(wallNow(host));
+  const zoned = (host: SandboxHost, [zone = Now.timeZoneId()]: readonly unknown[]): Temporal.ZonedDateTime =>
+    instant(host).toZonedDateTimeISO(zone as Temporal.TimeZoneLike);
+  return [
+    patch(Now, "instant", instant),
+    patch(Now, "zonedDateTimeISO", zoned),
+    patch(Now, "plainDateTimeISO", (host, args) => zoned(host, args).toPlainDateTime()),
+    patch(Now, "plainDateISO", (host, args) => zoned(host, args).toPlainDate()),
+    patch(Now, "plainTimeISO", (host, args) => zoned(host, args).toPlainTime()),
+  ];
+}
+
 function patchTime(): (() => void)[] {
-  const wallNow = (host: SandboxHost): number => Math.floor(host.wallNow());
   const RealDate = Date;
   const SimulatedDate = new Proxy(RealDate, {
     construct(real, args, target) {
@@ -258,6 +275,7 @@ function patchTime(): (() => void)[] {
     patch(RealDate, "now", wallNow),
     replace(globalThis, "Date", SimulatedDate),
     replace(RealDate.prototype, "constructor", SimulatedDate),
+    ...patchTemporal(),
     ...[...new Set([performance, nodePerformance])].map((each) => patch(each, "now", (host) => host.now())),
     ...[...new Set([performance, nodePerformance])].map(patchTimeOrigin),
     patch(process.hrtime, "bigint", (host) => BigInt(nanoseconds(host))),
@@ -302,7 +320,6 @@ function patchEventLoop(): (() => void)[] {
     };
     return Object.assign(histogram, { enable: () => turn(true), disable: () => turn(false), reset });
   };
-  // Newer releases of Node.js also export the function itself.
   const owners = [...new Set([performance, nodePerformance, perfHooks])].filter(
     (each) => "eventLoopUtilization" in each,
   );

@@ -82,7 +82,7 @@ describe("on a machine", () => {
       await sleep(100);
       clearInterval(interval);
       await sleep(5_000, undefined, { signal: AbortSignal.timeout(500) }).catch((error) => seen.push(error.name));
-      for (const until = Date.now() + 5; Date.now() < until; ) await immediate();
+      for (const until = Date.now() + 5; Date.now() < until;) await immediate();
     });
     storage.disable();
     expect(seen).toEqual([
@@ -269,6 +269,25 @@ describe("faults", () => {
       faults: [{ kind: "clock", machines: ["app"], atMs: 1_000, durationMs: 2_000, offsetMs: -60_000 }],
     });
     expect(skews).toEqual([60, 0]);
+  });
+
+  test("`Temporal.Now` has the machine's wall clock", async () => {
+    let seen: string[] = [];
+    let time = "";
+    await runOne(async () => {
+      await sleep(2_001);
+      time = new Date().toISOString().slice(0, -1);
+      const { Now } = Temporal;
+      const format = { fractionalSecondDigits: 3 } as const;
+      seen = [
+        Now.instant().toString(format),
+        Now.zonedDateTimeISO("UTC").toString(format),
+        Now.plainDateTimeISO("UTC").toString(format),
+        `${Now.plainDateISO("UTC")}T${Now.plainTimeISO("UTC").toString(format)}`,
+        Now.zonedDateTimeISO().timeZoneId,
+      ];
+    }, {});
+    expect(seen).toEqual([`${time}Z`, `${time}+00:00[UTC]`, time, time, Temporal.Now.timeZoneId()]);
   });
 
   test("a stale read lacks the last write, unless the member is embedded", async () => {
@@ -577,7 +596,7 @@ describe("errors of a program", () => {
   test("a loop that waits for the clock without an await fails the test, and does not hang", async () => {
     const failure = await failureOf(
       runOne(() => {
-        for (const until = Date.now() + 5; Date.now() < until; );
+        for (const until = Date.now() + 5; Date.now() < until;);
       }),
     );
     expect(failure.message).toContain("Synchronous code takes no simulated time");
