@@ -14,7 +14,8 @@ export function sniffProtocol(socket: Socket, onKnown: (protocol: Protocol) => v
   let head: Buffer = Buffer.alloc(0);
   const end = (): void => void socket.destroy();
   const sniff = (): void => {
-    const chunk: Buffer | null = socket.read();
+    // Without a size, `read` returns only the first of the buffered chunks.
+    const chunk: Buffer | null = socket.read(socket.readableLength || undefined);
     if (chunk === null) return;
     head = Buffer.concat([head, chunk]);
     const start = head.toString("latin1", 0, HTTP2_START.length);
