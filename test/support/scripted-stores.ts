@@ -116,7 +116,7 @@ const AZURE: Protocol = {
   },
   page(keys, token = "") {
     const blobs = keys.map((key) => `<Blob><Name>${key}</Name><Properties /></Blob>`).join("");
-    const body = `<EnumerationResults><Blobs>${blobs}</Blobs><NextMarker>${token}</NextMarker></EnumerationResults>`;
+    const body = `<EnumerationResults ContainerName="bucket"><Blobs>${blobs}</Blobs><NextMarker>${token}</NextMarker></EnumerationResults>`;
     return { status: 200, headers: { "content-type": "application/xml" }, body };
   },
   stored: { status: 201 },

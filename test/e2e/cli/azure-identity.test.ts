@@ -56,7 +56,7 @@ async function azure(
 }
 
 const page = (marker = ""): string =>
-  `<EnumerationResults><Blobs /><NextMarker>${marker}</NextMarker></EnumerationResults>`;
+  `<EnumerationResults ContainerName="bucket"><Blobs /><NextMarker>${marker}</NextMarker></EnumerationResults>`;
 
 test("a pod's token is exchanged, read again after a rejection, and in no error", async () => {
   let valid = "access-second";

@@ -51,7 +51,11 @@ async function behindProxy(bucket: string, listing: string) {
 test.each([
   ["s3://bucket?", "<ListBucketResult />", false],
   ["gs://bucket?", '{ "kind": "storage#objects" }', false],
-  ["az://bucket?account=account&", "<EnumerationResults><Blobs /><NextMarker /></EnumerationResults>", true],
+  [
+    "az://bucket?account=account&",
+    '<EnumerationResults ContainerName="bucket"><Blobs /><NextMarker /></EnumerationResults>',
+    true,
+  ],
 ])("%s goes through HTTPS_PROXY on request", async (bucket, listing, isUsedAlways) => {
   const list = await behindProxy(bucket, listing);
   expect(await list({})).toEqual({ isUsed: isUsedAlways, error: undefined });

@@ -125,6 +125,8 @@ function azureStore(container: Sdk.ContainerClient, containerName: string, prefi
       const settings = { maxPageSize: PAGE_BLOBS, ...(continuationToken !== undefined && { continuationToken }) };
       const pages = container.listBlobsFlat({ prefix, abortSignal }).byPage(settings);
       const page: Sdk.ContainerListBlobFlatSegmentResponse = (await pages.next()).value;
+      // The SDK may take any body for an empty listing, and a member would then conclude that there is no backup.
+      if (!page.containerName) throw new Error("the response is no listing of Azure Blob Storage");
       return { keys: page.segment.blobItems.map(({ name }) => name), nextToken: page.continuationToken || undefined };
     },
 
