@@ -116,8 +116,7 @@ export interface Tested {
   }[];
 }
 
-/** vitest's JSON report has the stack of an error. For a timeout, that is the stack of a placeholder. */
-const TIMEOUT = /^Error: (STACK_TRACE_ERROR|(Test|Hook) timed out)/;
+const TIMEOUT = /^\w*Error: (Test|Hook) timed out/;
 /** Thrown by the test itself, in a property, or by the promise of `expect(promise).resolves`. */
 const MALFORMED = /^(Error: Property failed[\s\S]*\bGot |Error: promise rejected ")?(Type|Reference)Error\b/;
 
@@ -136,7 +135,6 @@ function ruleProbe(file: string, name: string): ProbeResult {
     file,
     "-t",
     name,
-    "--reporter=json",
   ];
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: "utf8" });
   const start = stdout.indexOf("{");

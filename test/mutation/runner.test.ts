@@ -1,6 +1,6 @@
 /** The runner detects a known mutant, and tells a detection from a crash. */
 import { spawn, spawnSync } from "node:child_process";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFinished, test } from "vitest";
@@ -36,7 +36,8 @@ test("any failure of a test kills a mutant, except a timeout, a TypeError and a 
   withPackages(dir, "fast-check");
   writeFileSync(join(dir, "a.test.mjs"), ['import * as fc from "fast-check";', ...tests].join("\n"));
   const args = [join(root, "node_modules/vitest/vitest.mjs"), "run", "--globals", "--reporter=json"];
-  const report = JSON.parse(spawnSync(process.execPath, args, { cwd: dir, encoding: "utf8" }).stdout) as Tested;
+  spawnSync(process.execPath, [...args, "--outputFile=report.json"], { cwd: dir });
+  const report = JSON.parse(readFileSync(join(dir, "report.json"), "utf8")) as Tested;
   const messages = report.testResults[0]!.assertionResults.map(({ failureMessages }) => failureMessages[0]!);
   expect(messages.map(killsMutant), messages.join("\n")).toEqual([
     ...kills.map(() => true),

@@ -6,6 +6,7 @@ export default defineConfig({
     include: ["test/{unit/*,integration,robustness/simulation,e2e/upgrade}/*.test.ts"],
     setupFiles: ["test/mutation/setup.ts"],
     pool: "forks",
+    reporters: [["json", { stdout: true }]],
     // Each mutant changes few files, so the others need not be compiled again. The cache is removed with the copy.
     fsModuleCache: true,
     fsModuleCachePath: "module-cache",

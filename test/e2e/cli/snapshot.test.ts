@@ -302,7 +302,7 @@ test.each([true, false])("the progress bar shows its last state only on a termin
   bar.show(0, 50);
   bar.show(12, 60);
   bar.end();
-  const text = String(stream.read() ?? "");
+  const text = String(stream.read(stream.readableLength) ?? "");
   if (isTTY) expect(text).toMatch(/12 kB \/ 60 kB \[-{6}>_{24}\] 20% \d+s.*\n$/);
   else expect(text).toBe("");
 });
