@@ -45,7 +45,8 @@ const COMMAND_SUGGESTIONS: Readonly<Record<string, string>> = {
 
 function reasonOfParser(error: CommanderError, program: Command | undefined): string {
   const [name = ""] = program?.args ?? [];
-  // The value of a mistyped flag may be a password.
+  // The value of a mistyped flag, or an excess argument, may be a password.
+  if (error.code === "commander.excessArguments") return reasonOf(error.message.replace(/(but got \d+).*/s, "$1."));
   if (error.code === "commander.unknownOption") return reasonOf(error.message.replace(/=.*'/s, "'"));
   if (error.code !== "commander.unknownCommand" || !Object.hasOwn(COMMAND_SUGGESTIONS, name)) return reasonOf(error);
   return `unknown command '${name}' (Did you mean ${COMMAND_SUGGESTIONS[name]}?)`;

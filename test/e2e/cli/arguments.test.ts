@@ -255,6 +255,7 @@ describe("bad arguments print a one-line error and change nothing", () => {
     ["an empty password on stdin", ["user", "add", "root", "--interactive=false"], 128, "--no-password"],
     ["an empty new password", ["user", "passwd", "root", "--interactive=false"], 128, "the password is empty"],
     ["a mistyped flag with a password", ["get", "a", "--pasword=secret"], 128, "unknown option '--pasword'"],
+    ["a password as an excess argument", ["user", "add", "ada", "secret"], 128, "1 argument but got 2. (see"],
     ["an argument with a control character", ["member", "remove", "\x1b[31m"], 128, "(\\u001b[31m)"],
     ["too many nodes", ["cluster", "--nodes", "50"], 128, "from 1 to 9"],
   ];
