@@ -173,7 +173,7 @@ export class WebSocketConnection implements Connection {
       const before = this.bufferedBytes;
       // A view would keep the whole received chunk in memory while the pong waits.
       socket.pong(new Uint8Array(data));
-      this.#unsent?.wrote(before, this.bufferedBytes);
+      this.#unsent?.wrote(before, this.bufferedBytes, this.#libraryOverhead);
     });
   }
 
@@ -201,9 +201,15 @@ export class WebSocketConnection implements Connection {
       this.destroy(`more than ${this.#backlogBytes} bytes are queued for sending`);
       return;
     }
-    if (frame.length > SHORT_FRAME_BYTES) socket.send(frame);
-    else stream.write(withHead(frame, this.path === undefined));
-    this.#unsent?.wrote(before, socket.bufferedAmount);
+    const isShort = frame.length <= SHORT_FRAME_BYTES;
+    if (isShort) stream.write(withHead(frame, this.path === undefined));
+    else socket.send(frame);
+    this.#unsent?.wrote(before, socket.bufferedAmount, isShort ? undefined : this.#libraryOverhead);
+  }
+
+  /** The library takes the head of a frame from the pool of `Buffer`. An attacker can make each head retain a whole pool. */
+  get #libraryOverhead(): number | undefined {
+    return this.account?.isUnauthenticated ? Buffer.poolSize : undefined;
   }
 
   close(reason: string): void {

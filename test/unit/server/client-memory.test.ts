@@ -259,14 +259,24 @@ test("a half-closed WebSocket is closed, although its client does not read", asy
 });
 
 test("pongs that a caller does not read are charged", async () => {
-  const budget = new MemoryBudget(1 << 30, () => true);
+  const budget = new MemoryBudget(2 ** 32, () => true);
   const [connection, socket] = await rawWebSocket(budget);
   socket.pause();
   // More than the buffers of the operating system take.
   for (let i = 0; i < 32; i++) connection.send(new Uint8Array(1 << 20));
   // Masked pings without a payload.
   socket.write(Buffer.concat(Array(1_000).fill(Uint8Array.of(0x89, 0x80, 0, 0, 0, 0))));
-  await expect.poll(() => budget.bytes - connection.bufferedBytes).toBeGreaterThan(1_000 * (8 << 10));
+  await expect.poll(() => budget.bytes - connection.bufferedBytes).toBeGreaterThan(1_000 * Buffer.poolSize);
+});
+
+test("a long frame that an unauthenticated caller does not read counts the pool of its head", async () => {
+  const budget = new MemoryBudget(1 << 30, () => true);
+  const [connection, socket] = await rawWebSocket(budget);
+  socket.pause();
+  connection.send(new Uint8Array(16 << 20));
+  const before = budget.bytes;
+  connection.send(new Uint8Array(5_000));
+  expect(budget.bytes - before).toBeGreaterThan(5_000 + Buffer.poolSize);
 });
 
 test("a pong does not keep the chunk in which its ping came", async () => {
