@@ -88,7 +88,7 @@ const S3: Protocol = {
   page(keys, token) {
     const more = token && `<IsTruncated>true</IsTruncated><NextContinuationToken>${token}</NextContinuationToken>`;
     const contents = keys.map((key) => `<Contents><Key>${key}</Key></Contents>`).join("");
-    return { status: 200, body: `<Result>${contents}${more ?? ""}</Result>` };
+    return { status: 200, body: `<Result><Name>bucket</Name>${contents}${more ?? ""}</Result>` };
   },
   stored: { status: 200 },
   deleted: { status: 204 },

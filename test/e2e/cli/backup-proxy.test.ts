@@ -49,7 +49,7 @@ async function behindProxy(bucket: string, listing: string) {
 }
 
 test.each([
-  ["s3://bucket?", "<ListBucketResult />", false],
+  ["s3://bucket?", "<ListBucketResult><Name>bucket</Name></ListBucketResult>", false],
   ["gs://bucket?", '{ "kind": "storage#objects" }', false],
   [
     "az://bucket?account=account&",

@@ -42,6 +42,11 @@ async function useAll({ target, put, read }: Awaited<ReturnType<typeof scriptedS
 }
 
 describe.each(["s3", "gs", "az"] as const)("%s:", (scheme) => {
+  test.each(["", "{}", "<html><body>Welcome</body></html>"])("the response %j is no empty listing", async (body) => {
+    const { target } = await scriptedStore(scheme, ({ response }) => response.end(body));
+    await expect(target.list("a/", signal)).rejects.toThrow();
+  });
+
   const setUp = (handle: (exchange: Exchange) => void) => scriptedStore(scheme, handle);
   const kinds = KINDS.filter((kind) => scheme !== "az" || kind !== "begin");
 
@@ -312,6 +317,19 @@ test.each([
   expect(inspect(error)).not.toContain("hunter2");
 });
 
+test("az: a listing that is cut off before its end is an error", async () => {
+  const blobs = "<Blob><Name>a/1</Name><Properties /></Blob><Blob><Name>a/2</Name><Properties /></Blob>";
+  const start = `<EnumerationResults ContainerName="bucket"><Blobs>${blobs}</Blobs>`;
+  let body = "";
+  const { target } = await scriptedStore("az", ({ response }) =>
+    response.setHeader("content-type", "application/xml").end(body),
+  );
+  for (const { index } of start.matchAll(/>/g)) {
+    body = start.slice(0, index + 1);
+    await expect(target.list("a/", signal), body).rejects.toThrow();
+  }
+});
+
 describe.each(["gs", "az"] as const)("%s:", (scheme) => {
   test.each([
     [408, 4, 100],
@@ -334,11 +352,6 @@ describe.each(["gs", "az"] as const)("%s:", (scheme) => {
   test.each([202, 204, 302, 409])("a create that gets only status %i is neither won nor lost", async (status) => {
     const { target } = await scriptedStore(scheme, ({ response }) => response.writeHead(status).end());
     await expect(target.create("a/1", SMALL, signal)).rejects.toThrow();
-  });
-
-  test.each(["", "{}", "<html><body>Welcome</body></html>"])("the response %j is no empty listing", async (body) => {
-    const { target } = await scriptedStore(scheme, ({ response }) => response.end(body));
-    await expect(target.list("a/", signal)).rejects.toThrow();
   });
 
   test("the error for a missing bucket names it, and says what to do", async () => {

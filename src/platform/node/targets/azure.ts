@@ -125,8 +125,9 @@ function azureStore(container: Sdk.ContainerClient, containerName: string, prefi
       const settings = { maxPageSize: PAGE_BLOBS, ...(continuationToken !== undefined && { continuationToken }) };
       const pages = container.listBlobsFlat({ prefix, abortSignal }).byPage(settings);
       const page: Sdk.ContainerListBlobFlatSegmentResponse = (await pages.next()).value;
-      // The SDK may take any body for an empty listing, and a member would then conclude that there is no backup.
-      if (!page.containerName) throw new Error("the response is no listing of Azure Blob Storage");
+      // The SDK accepts any body, also one that is cut off. A listing ends with this token, which is empty on the last page.
+      if (page.continuationToken === undefined)
+        throw new Error("the response is no complete listing of Azure Blob Storage");
       return { keys: page.segment.blobItems.map(({ name }) => name), nextToken: page.continuationToken || undefined };
     },
 

@@ -84,6 +84,9 @@ function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
 
     async list(Prefix, ContinuationToken, abortSignal) {
       const page = await s3.listObjectsV2({ Bucket, Prefix, ContinuationToken }, { abortSignal });
+      // The SDK accepts any body, such as the page of a proxy. Some stores omit one of these fields.
+      if ((page.Name ?? page.IsTruncated ?? page.Contents) === undefined)
+        throw new Error("the response is no listing of S3");
       const keys = (page.Contents ?? []).map(({ Key }) => Key!);
       return { keys, nextToken: page.IsTruncated === true ? page.NextContinuationToken : undefined };
     },
