@@ -12,7 +12,7 @@ import { syncBuiltinESMExports } from "node:module";
 import os from "node:os";
 import perfHooks, { type EventLoopUtilization, performance as nodePerformance } from "node:perf_hooks";
 import timers from "node:timers";
-import { format, stripVTControlCharacters } from "node:util";
+import util, { format, stripVTControlCharacters } from "node:util";
 import { runInThisContext } from "node:vm";
 import type { Worker } from "node:worker_threads";
 import { badConfig } from "../../base/errors.ts";
@@ -204,6 +204,8 @@ const UNCHANGED = Symbol("unchanged");
 
 /** Makes `owner[name]` call `simulated` on a machine. Returns a function that undoes this. */
 function patch(owner: object, name: string, simulated: Simulated): () => void {
+  // Some functions were added in a minor release, or lack one of the forms in `node:fs`.
+  if (!(name in owner)) return () => {};
   const proxy = new Proxy(Reflect.get(owner, name), {
     apply(real, self, args) {
       const host = current.getStore()?.host;
@@ -285,6 +287,10 @@ function patchTime(): (() => void)[] {
       return [Math.floor(elapsed / 1e9), elapsed % 1e9];
     }),
     patch(process, "uptime", (host) => host.now() / 1_000),
+    // It reads the clock of libuv, which cannot be replaced. With simulated timers, it would hold back its calls.
+    patch(util, "throttle", ({ identity }) => {
+      throw new Error(`this is not simulated: ${identity.name} calls util.throttle`);
+    }),
     patch(globalThis, "clearImmediate", clear),
     patch(timers, "clearImmediate", clear),
   ];
@@ -320,9 +326,7 @@ function patchEventLoop(): (() => void)[] {
     };
     return Object.assign(histogram, { enable: () => turn(true), disable: () => turn(false), reset });
   };
-  const owners = [...new Set([performance, nodePerformance, perfHooks])].filter(
-    (each) => "eventLoopUtilization" in each,
-  );
+  const owners = [...new Set([performance, nodePerformance, perfHooks])];
   return [
     ...owners.map((each) => patch(each, "eventLoopUtilization", utilization)),
     patch(perfHooks, "monitorEventLoopDelay", monitor),
@@ -330,9 +334,10 @@ function patchEventLoop(): (() => void)[] {
 }
 
 function patchRandomness(): (() => void)[] {
-  const uuid: Simulated = ({ random }) => {
-    const bytes = Buffer.from(random.bytes(16));
-    bytes[6] = (bytes[6]! & 0x0f) | 0x40;
+  const uuid = (host: SandboxHost, version: 4 | 7): string => {
+    const bytes = Buffer.from(host.random.bytes(16));
+    if (version === 7) bytes.writeUIntBE(wallNow(host), 0, 6);
+    bytes[6] = (bytes[6]! & 0x0f) | (version << 4);
     bytes[8] = (bytes[8]! & 0x3f) | 0x80;
     return bytes.toString("hex").replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   };
@@ -361,7 +366,8 @@ function patchRandomness(): (() => void)[] {
   const webCryptos: object[] = [...new Set([crypto.webcrypto, globalThis.crypto ?? crypto.webcrypto])];
   return [
     patch(Math, "random", ({ random }) => random.next()),
-    ...[crypto, ...webCryptos].map((each) => patch(each, "randomUUID", uuid)),
+    ...[crypto, ...webCryptos].map((each) => patch(each, "randomUUID", (host) => uuid(host, 4))),
+    patch(crypto, "randomUUIDv7", (host) => uuid(host, 7)),
     ...webCryptos.map((each) => patch(each, "getRandomValues", refill)),
     patch(crypto, "randomBytes", refill),
     patch(crypto, "randomFillSync", fill),
@@ -413,7 +419,10 @@ function patchOutput(): (() => void)[] {
   ];
 }
 
-const FILE_WRITES = "writeFile appendFile truncate rename copyFile cp link symlink unlink rm rmdir mkdtemp".split(" ");
+const FILE_WRITES = [
+  ..."writeFile appendFile truncate rename copyFile cp link symlink unlink rm rmdir".split(" "),
+  ..."mkdtemp mkdtempDisposable mkstemp".split(" "),
+];
 
 /** An entry file must not change the test's computer. All machines, and all runs, would share the change. */
 function patchSideEffects(): (() => void)[] {

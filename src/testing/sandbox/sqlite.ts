@@ -9,7 +9,9 @@ export function isSqlite(path: string): boolean {
 /** Returns the module's exports, with a constructor that fails the test before it opens a file for writing. */
 export function guardSqlite(exports: object): object {
   if (typeof exports === "function") return guarded(exports);
-  return { ...exports, DatabaseSync: guarded(Reflect.get(exports, "DatabaseSync")) };
+  // These are two names of one class.
+  const Database = guarded(Reflect.get(exports, "DatabaseSync"));
+  return { ...exports, Database, DatabaseSync: Database };
 }
 
 function guarded(Database: object): object {

@@ -179,6 +179,10 @@ describe("an entry file", () => {
     ["require('node:fs/promises').writeFile(file, '')", "app writes the file"],
     ["fs.rmSync(__filename)", "app writes the file"],
     ["require('node:child_process').execFile(process.execPath, ['--version'])", "app starts the process"],
+    ["fs.mkstempSync(file)", "app writes the file"],
+    ["fs.mkdtempDisposableSync(file)", "app writes the file"],
+    ["new (require('node:sqlite').Database)(file)", "app opens the SQLite file"],
+    ["require('node:util').throttle(() => {}, 1, 1000)", "app calls util.throttle"],
     ["process.chdir('.')", "app changes its directory"],
   ])("fails the test at %s, and leaves the disk as it is", async (code, message) => {
     const start = "const fs = require('node:fs'), file = __dirname + '/state'; fs.mkdirSync(__dirname + '/data');";

@@ -1,7 +1,7 @@
 /** What `simulate` does to the code on a machine: its time, its randomness, and each kind of fault. */
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
-import { randomBytes, randomFillSync, randomInt, randomUUID } from "node:crypto";
+import { randomBytes, randomFillSync, randomInt, randomUUID, randomUUIDv7 } from "node:crypto";
 import { setTimeout as timersSetTimeout } from "node:timers";
 import { setInterval as every, setImmediate as immediate, scheduler, setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -288,6 +288,15 @@ describe("faults", () => {
       ];
     }, {});
     expect(seen).toEqual([`${time}Z`, `${time}+00:00[UTC]`, time, time, Temporal.Now.timeZoneId()]);
+  });
+
+  test("`randomUUIDv7` has the machine's wall clock, and repeats with the seed", async () => {
+    const seen: [string, number][] = [];
+    for (let i = 0; i < 2; i++) await runOne(async () => void seen.push([randomUUIDv7(), Date.now()]), {});
+    const [uuid, time] = seen[0]!;
+    expect(uuid).toMatch(/^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[89ab][\da-f]{3}-[\da-f]{12}$/);
+    expect(parseInt(uuid.replace("-", "").slice(0, 12), 16)).toBe(time);
+    expect(seen.at(-1)).toEqual(seen[0]);
   });
 
   test("a stale read lacks the last write, unless the member is embedded", async () => {
