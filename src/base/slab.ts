@@ -22,9 +22,9 @@ export class Slab {
   #bytes = new ArrayBuffer(0);
   #at = 0;
 
-  constructor(size: number = SLAB_BYTES, arrayBytesMax: number = size / 16) {
+  constructor(size: number = SLAB_BYTES) {
     this.#size = size;
-    this.arrayBytesMax = arrayBytesMax;
+    this.arrayBytesMax = size / 16;
   }
 
   /**

@@ -21,7 +21,7 @@ const LARGE_BYTES = 128 << 10;
 const READ_SHARE = 0.5;
 const CHUNK_OVERHEAD = 256;
 /** Small chunks are allocated from shared buffers of this size. */
-export const SLAB_BYTES: number = 8 << 10;
+const SLAB_BYTES = 8 << 10;
 
 /** The accounts that share a limit. */
 class Pool {

@@ -1,11 +1,11 @@
 /** A WebSocket of the library `ws` as a `Connection`, whichever side has dialled. */
 import type { Socket } from "node:net";
 import { type RawData, WebSocket } from "ws";
+import { put32 } from "../../base/bytes.ts";
 import { messageOf } from "../../base/errors.ts";
-import { Slab } from "../../base/slab.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { closeReason } from "../address.ts";
-import { BufferGauge, type MemoryAccount, type MemoryBudget, SLAB_BYTES } from "../memory-budget.ts";
+import { BufferGauge, type MemoryAccount, type MemoryBudget } from "../memory-budget.ts";
 import type { Connection } from "../network.ts";
 import { certificateNameOf, hasCertificate } from "./certificate-name.ts";
 
@@ -202,7 +202,7 @@ export class WebSocketConnection implements Connection {
       return;
     }
     const isShort = frame.length <= SHORT_FRAME_BYTES;
-    if (isShort) stream.write(withHead(frame, this.path === undefined));
+    if (isShort) stream.write(withHead(frame, this.path === undefined, before > 0));
     else socket.send(frame);
     this.#unsent?.wrote(before, socket.bufferedAmount, isShort ? undefined : this.#libraryOverhead);
   }
@@ -251,22 +251,19 @@ export class WebSocketConnection implements Connection {
   }
 }
 
-/** Not the pool of `Buffer`: an unsent frame would keep 64 KiB of it in memory, which is more than the budget counts. */
-const shortFrames = new Slab(SLAB_BYTES, SLAB_BYTES / 2);
-
-/** A whole binary message of less than 64 KiB (RFC 6455, section 5.2). The side that has dialled must add a mask. */
-function withHead(frame: Uint8Array, hasMask: boolean): Uint8Array {
+/**
+ * A whole binary message of less than 64 KiB (RFC 6455, section 5.2). The side that has dialled must add a mask. A queued
+ * message gets a buffer of its own, because it would retain the whole pool of `Buffer`.
+ */
+function withHead(frame: Uint8Array, hasMask: boolean, isQueued: boolean): Buffer {
   const { length } = frame;
   const maskAt = length < 126 ? 2 : 4;
   const frameAt = hasMask ? maskAt + 4 : maskAt;
-  const bytes = shortFrames.allocate(frameAt + length);
+  const bytes = isQueued ? Buffer.allocUnsafeSlow(frameAt + length) : Buffer.allocUnsafe(frameAt + length);
   bytes[0] = 0x82;
   bytes[1] = Math.min(length, 126) | (hasMask ? 0x80 : 0);
-  if (maskAt === 4) {
-    bytes[2] = length >>> 8;
-    bytes[3] = length;
-  }
-  // The mask stays zero.
+  if (maskAt === 4) bytes.writeUInt16BE(length, 2);
+  if (hasMask) put32(bytes, maskAt, 0);
   bytes.set(frame, frameAt);
   return bytes;
 }

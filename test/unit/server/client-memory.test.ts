@@ -294,7 +294,18 @@ test("a short frame is one write, and does not keep its slab", async () => {
   onTestFinished(() => write.mockRestore());
   connection.send(new Uint8Array(1 << 20).subarray(0, 5));
   expect(write).toHaveBeenCalledOnce();
-  expect((write.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(8 << 10);
+  const poolBytes = Buffer.allocUnsafe(1).buffer.byteLength;
+  expect((write.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBeLessThanOrEqual(poolBytes);
+});
+
+test("a short frame that is queued keeps only its own bytes", async () => {
+  const [connection, socket] = await rawWebSocket(new MemoryBudget(1 << 30));
+  socket.pause();
+  connection.send(new Uint8Array(16 << 20));
+  const write = vi.spyOn(Socket.prototype, "write");
+  onTestFinished(() => write.mockRestore());
+  connection.send(new Uint8Array(5));
+  expect((write.mock.calls[0]![0] as Uint8Array).buffer.byteLength).toBe(7);
 });
 
 test("an unauthenticated HTTP/2 stream counts 16 KiB", async () => {
