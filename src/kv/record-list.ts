@@ -24,6 +24,8 @@ export class RecordList {
   readonly mains: number[] = [];
   readonly subs: number[] = [];
   #bytes = 0;
+  /** The list is in stored order already, as for keys that were written once, in the order of their names. */
+  #isSorted = true;
 
   get length(): number {
     return this.mains.length;
@@ -31,30 +33,32 @@ export class RecordList {
 
   /** `bytes` is about the size of the record. */
   add(main: number, sub: number, bytes: number): void {
+    const last = this.length - 1;
+    if (this.#isSorted && last >= 0) this.#isSorted = (main - this.mains[last]! || sub - this.subs[last]!) >= 0;
     // The index computes them as floats. As arrays of small integers, V8 reads them without allocating.
     this.mains.push(Math.trunc(main));
     this.subs.push(Math.trunc(sub));
     this.#bytes += bytes;
   }
 
-  /** Returns the records in the order of the list. They must be puts. At most the first `cachedMax` are cached. */
-  readPacked(records: Records, budget: Budget, cachedMax: number): Slices<PackedKeyValue[]> {
-    return this.#read(records, budget, cachedMax, (record) => record);
+  /** Returns the records in the order of the list. They must be puts. */
+  readPacked(records: Records, budget: Budget): Slices<PackedKeyValue[]> {
+    return this.#read(records, budget, asPacked);
   }
 
   /** Like `readPacked`, and decodes the records. */
   readKeyValues(records: Records, budget: Budget): Slices<KeyValue[]> {
-    return this.#read(records, budget, Infinity, (record) => record.unpack());
+    return this.#read(records, budget, unpacked);
   }
 
-  *#read<T>(records: Records, budget: Budget, cachedMax: number, convert: (record: PackedKeyValue) => T): Slices<T[]> {
+  *#read<T>(records: Records, budget: Budget, convert: (record: PackedKeyValue) => T): Slices<T[]> {
     const { mains, subs } = this;
-    const cached = this.#bytes > CACHED_BYTES_MAX ? 0 : cachedMax;
+    const fillCache = this.#bytes <= CACHED_BYTES_MAX;
     const results = new Array<T>(this.length);
     const order = yield* this.storedOrder(budget);
     for (let i = 0; i < order.length; i++) {
       const at = order[i]!;
-      const record = records.pack(mains[at]!, subs[at]!, at < cached);
+      const record = records.pack(mains[at]!, subs[at]!, fillCache);
       results[at] = convert(record);
       budget.left -= stepsFor(record.length);
       if (budget.left <= 0) yield;
@@ -66,33 +70,69 @@ export class RecordList {
   *storedOrder(budget: Budget): Slices<readonly number[]> {
     const { mains, subs } = this;
     const positions = subs.map(positionOf);
+    if (this.#isSorted) return positions;
     // The tables of a radix sort would be larger than such a list, and one slice can sort it.
     if (this.length <= RADIX) return positions.sort((a, b) => mains[a]! - mains[b]! || subs[a]! - subs[b]!);
     return yield* radixSort(mains, yield* radixSort(subs, positions, budget), budget);
   }
 }
 
+const asPacked = (record: PackedKeyValue): PackedKeyValue => record;
+const unpacked = (record: PackedKeyValue): KeyValue => record.unpack();
 const positionOf = (_: number, at: number): number => at;
 
 /** A stable sort of `positions` by their `numbers`. Comparing the records would cost more than reading them. */
 function* radixSort(numbers: readonly number[], positions: number[], budget: Budget): Slices<number[]> {
-  const min = numbers.reduce((a, b) => Math.min(a, b), Infinity);
-  const max = numbers.reduce((a, b) => Math.max(a, b), 0);
+  const [min, max] = boundsOf(numbers);
   let [from, to] = [positions, positions.slice()];
   for (let unit = 1; unit <= max - min; unit *= RADIX) {
-    /** For each digit, where its next position goes. */
-    const next = new Array<number>(RADIX + 1).fill(0);
-    const digitAt = (at: number): number => ((numbers[at]! - min) / unit) & (RADIX - 1);
-    yield* inRuns(from.length, budget, (start, end) => {
-      for (let i = start; i < end; i++) next[digitAt(i) + 1]! += 1;
-    });
-    for (let digit = 1; digit < RADIX; digit++) next[digit]! += next[digit - 1]!;
-    yield* inRuns(from.length, budget, (start, end) => {
-      for (let i = start; i < end; i++) to[next[digitAt(from[i]!)]!++] = from[i]!;
-    });
+    const pass = new RadixPass(numbers, min, unit);
+    yield* inRuns(from.length, budget, (start, end) => pass.count(start, end));
+    pass.endCounting();
+    yield* inRuns(from.length, budget, (start, end) => pass.move(from, to, start, end));
     [from, to] = [to, from];
   }
   return from;
+}
+
+function boundsOf(numbers: readonly number[]): readonly [min: number, max: number] {
+  let [min, max] = [Infinity, 0];
+  for (let i = 0; i < numbers.length; i++) {
+    min = Math.min(min, numbers[i]!);
+    max = Math.max(max, numbers[i]!);
+  }
+  return [min, max];
+}
+
+/** A counting sort by one digit. V8 inlines these methods, but not the closures of each sort. */
+class RadixPass {
+  readonly #numbers: readonly number[];
+  readonly #min: number;
+  readonly #unit: number;
+  /** For each digit, where its next position goes. */
+  readonly #next = new Array<number>(RADIX + 1).fill(0);
+
+  constructor(numbers: readonly number[], min: number, unit: number) {
+    this.#numbers = numbers;
+    this.#min = min;
+    this.#unit = unit;
+  }
+
+  count(start: number, end: number): void {
+    for (let i = start; i < end; i++) this.#next[this.#digitAt(i) + 1]! += 1;
+  }
+
+  endCounting(): void {
+    for (let digit = 1; digit < RADIX; digit++) this.#next[digit]! += this.#next[digit - 1]!;
+  }
+
+  move(from: readonly number[], to: number[], start: number, end: number): void {
+    for (let i = start; i < end; i++) to[this.#next[this.#digitAt(from[i]!)]!++] = from[i]!;
+  }
+
+  #digitAt(at: number): number {
+    return ((this.#numbers[at]! - this.#min) / this.#unit) & (RADIX - 1);
+  }
 }
 
 function* inRuns(length: number, budget: Budget, run: (start: number, end: number) => void): Slices<void> {

@@ -145,6 +145,11 @@ export class Block {
     return slot < this.count ? slot : -1;
   }
 
+  /** Whether the revision would lie between two of this block. Then it was never written, or is removed. */
+  skips(main: number, sub: number): boolean {
+    return this.#step === BY_MAIN && sub > 0 && main >= this.main && main < this.main + this.count - 1;
+  }
+
   mainAt(slot: number): number {
     return this.#step === BY_MAIN ? this.main + slot : this.main;
   }
@@ -203,11 +208,25 @@ function endOf(stored: Uint8Array, from: number): number {
   return from + RECORD_CRC_BYTES + (length === REMOVED ? 0 : length & ~IN_VALUE_LOG);
 }
 
-/** Returns one revision's record from a stored block. It begins with its length, and not with a checksum. */
-export function recordIn(stored: Uint8Array, slot: number): Uint8Array {
-  let from = RECORD_CRC_BYTES;
-  for (let left = slot; left > 0; left--) from = endOf(stored, from);
-  return stored.subarray(from, endOf(stored, from));
+/** Finds the revisions in a stored block. It continues from the last one, because long reads go forward. */
+export class BlockCursor {
+  readonly stored: Uint8Array;
+  #slot = 0;
+  #from: number = RECORD_CRC_BYTES;
+
+  constructor(stored: Uint8Array) {
+    this.stored = stored;
+  }
+
+  /** Returns a view of one revision's record. It begins with its length, and not with a checksum. */
+  recordAt(slot: number): Uint8Array {
+    const isAhead = slot >= this.#slot;
+    let from = isAhead ? this.#from : RECORD_CRC_BYTES;
+    for (let left = isAhead ? slot - this.#slot : slot; left > 0; left--) from = endOf(this.stored, from);
+    this.#slot = slot;
+    this.#from = from;
+    return this.stored.subarray(from, endOf(this.stored, from));
+  }
 }
 
 /** Splits blocks into their revisions. It must get the records of a database in key order. */
@@ -349,6 +368,8 @@ export class Packer {
 /** The blocks of a database, in the order of their revisions. */
 export class Blocks {
   #all: Block[] = [];
+  /** The first main revision of each block. A search through the blocks themselves would miss the CPU's cache at each step. */
+  #mains: number[] = [];
 
   get all(): readonly Block[] {
     return this.#all;
@@ -357,12 +378,12 @@ export class Blocks {
   /** The block that has this revision, dropped or not. */
   find(main: number, sub: number): Block | undefined {
     const all = this.#all;
+    const mains = this.#mains;
     let low = 0;
     let high = all.length;
     while (low < high) {
       const middle = (low + high) >>> 1;
-      const block = all[middle]!;
-      if (block.main < main || (block.main === main && block.sub <= sub)) low = middle + 1;
+      if (mains[middle]! < main || (mains[middle] === main && all[middle]!.sub <= sub)) low = middle + 1;
       else high = middle;
     }
     const block = all[low - 1];
@@ -376,7 +397,13 @@ export class Blocks {
 
   /** The revisions in `added` are higher than all others. */
   change(added: readonly Block[], gone?: ReadonlySet<Block>): void {
-    if (gone !== undefined && gone.size > 0) this.#all = this.#all.filter((block) => !gone.has(block));
-    for (const block of added) this.#all.push(block);
+    if (gone !== undefined && gone.size > 0) {
+      this.#all = this.#all.filter((block) => !gone.has(block));
+      this.#mains = this.#all.map(({ main }) => main);
+    }
+    for (const block of added) {
+      this.#all.push(block);
+      this.#mains.push(block.main);
+    }
   }
 }

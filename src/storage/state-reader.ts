@@ -4,7 +4,7 @@ import type { StoreError } from "../base/errors.ts";
 import { LargeRecord, type RevisionRecord } from "../base/large-record.ts";
 import type { Checksum } from "../platform/checksum.ts";
 import type { Database } from "../platform/disk.ts";
-import { type Block, isInValueLog, recordIn } from "./blocks.ts";
+import { type Block, BlockCursor, isInValueLog } from "./blocks.ts";
 import { asCorruption, stateCorrupt } from "./corruption.ts";
 import { BLOCK_KEY_BYTES } from "./keyspace-checksum.ts";
 import { revisionKey } from "./revision-list.ts";
@@ -21,7 +21,7 @@ export class StateReader {
   /** Reused, because a small array of its own is slow to pass to LevelDB. */
   readonly #blockKey = new Uint8Array(BLOCK_KEY_BYTES);
   /** The block that was read last: neighbours are often read together. */
-  #opened: { readonly block: Block; readonly stored: Uint8Array } | undefined;
+  #opened: { readonly block: Block; readonly cursor: BlockCursor } | undefined;
   /**
    * Records that the database has now, by the byte string of their key. Each is verified and removed when it is read. In the
    * value cache, they would evict more useful values.
@@ -62,6 +62,11 @@ export class StateReader {
     return block !== undefined && block.slotOf(main, sub) >= 0 ? block : undefined;
   }
 
+  /** Whether the block that was read last proves that the database does not have this revision. */
+  lacks(main: number, sub: number): boolean {
+    return this.#opened?.block.skips(main, sub) === true;
+  }
+
   /** The record of a revision, as a view of its block. The view is valid only until the next call. */
   recordIn(block: Block, slot: number): Uint8Array | undefined {
     if (block.isDropped(slot)) return undefined;
@@ -69,10 +74,10 @@ export class StateReader {
       const stored = this.stored(block.putKey(this.#blockKey));
       if (stored === undefined) return undefined;
       // LevelDB's binding cannot reuse a buffer, and a range of scattered keys reads a block for each key.
-      if (this.#opened !== undefined) freeBytes(this.#opened.stored);
-      this.#opened = { block, stored };
+      if (this.#opened !== undefined) freeBytes(this.#opened.cursor.stored);
+      this.#opened = { block, cursor: new BlockCursor(stored) };
     }
-    return recordIn(this.#opened.stored, slot);
+    return this.#opened.cursor.recordAt(slot);
   }
 
   /** Call this after each flush, because it may have rewritten blocks. */

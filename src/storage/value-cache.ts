@@ -4,6 +4,7 @@
  * block, so values that are never read cost almost no work. It is small until readers miss values.
  */
 import { AdaptiveBudget } from "../base/adaptive-budget.ts";
+import { BitColumn } from "../base/column.ts";
 import type { RevisionRecord } from "../base/large-record.ts";
 import { type RecordName, type RevisionList, revisionName } from "./revision-list.ts";
 
@@ -14,6 +15,10 @@ const MIN_FRACTION = 2.5 * SEGMENT_FRACTION;
 const OVERHEAD_BYTES = 100;
 /** The memory of a `ReadRevision`. */
 const READ_REVISION_BYTES = 56;
+/** The filter of recent misses has 2 to the power of this many bits. That is 64 KiB, or 14 bits for a record of 300 bytes. */
+const MISSED_BITS = 19;
+/** Fibonacci hashing. */
+const SPREAD = 0x9e37_79b1;
 /** A sentinel for a value that is known to be missing. Every record is longer. */
 export const ABSENT: Uint8Array = new Uint8Array(0);
 
@@ -40,6 +45,9 @@ export class ValueCache {
   /** The `revisions` of all segments. A range may miss thousands, and a lookup in each segment would cost more than the disk. */
   readonly #revisions = new Map<RecordName, ReadRevision>();
   #bytes = 0;
+  /** A Bloom filter of the revisions that readers have missed lately, and their size. */
+  #missed = new BitColumn();
+  #missedBytes = 0;
 
   constructor(maxBytes: number) {
     this.#budget = new AdaptiveBudget(MIN_FRACTION * maxBytes, maxBytes);
@@ -83,7 +91,20 @@ export class ValueCache {
     this.#set(name, value);
   }
 
-  /** Adds a revision that a reader has missed. */
+  /**
+   * Call this for a revision that a reader has missed. True if it is missed for the second time, soon enough that the cache
+   * would still have it (the doorkeeper of TinyLFU). A scan thus evicts almost nothing, and does not pay for caching.
+   */
+  admits(main: number, sub: number, value: RevisionRecord): boolean {
+    const bit = Math.imul(Math.imul(main, SPREAD) ^ sub, SPREAD) >>> (32 - MISSED_BITS);
+    if (this.#missed.get(bit)) return true;
+    this.#missedBytes += weightOf(value);
+    if (this.#missedBytes > this.#budget.maxBytes) [this.#missed, this.#missedBytes] = [new BitColumn(), 0];
+    this.#missed.set(bit, true);
+    return false;
+  }
+
+  /** Adds a revision that the cache `admits`. */
   setRevision(main: number, sub: number, value: RevisionRecord): void {
     this.#budget.missed(weightOf(value));
     this.#setRevision(main, sub, value);

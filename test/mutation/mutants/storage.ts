@@ -121,6 +121,18 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "golden bytes" },
   },
   {
+    id: "s-block-hides-its-successor",
+    what: "the last revision of a block counts as complete, although its other records follow in the next block",
+    edits: [{ in: "Block.skips", find: "this.count - 1", replace: "this.count" }],
+    probe: { kind: "rule", file: "test/unit/storage/blocks.test.ts", name: "reads in any order" },
+  },
+  {
+    id: "s-scan-fills-the-cache",
+    what: "records that are read only once evict those that are read often",
+    edits: [{ in: "ValueCache.admits", find: "return false;", replace: "return true;" }],
+    probe: { kind: "rule", file: "test/unit/storage/value-cache.test.ts", name: "a scan" },
+  },
+  {
     id: "s-note-outlives-its-run",
     what: "the state's checksums omit the note of a run, and the next start reports corruption",
     edits: [

@@ -1,8 +1,8 @@
 import * as fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { encodeUtf8, get32, toHex } from "../../../src/base/bytes.ts";
 import { MemoryDisk } from "../../../src/platform/memory-disk.ts";
-import { Blocks, Packer, recordIn, Unpacker } from "../../../src/storage/blocks.ts";
+import { BlockCursor, Blocks, Packer, Unpacker } from "../../../src/storage/blocks.ts";
 import { createState, StateBackend } from "../../../src/storage/state-backend.ts";
 import { openRecord, RECORD_CRC_BYTES, withHeadroom, withRecordCrc } from "../../../src/storage/state-record.ts";
 import { FastClock } from "../../support/clock.ts";
@@ -99,7 +99,9 @@ describe("blocks of revisions", () => {
               continue;
             }
             const place = run.slotOf(at, sub);
-            expect(recordIn(stored.get(toHex(run.key))!, place).subarray(RECORD_CRC_BYTES)).toEqual(payload);
+            expect(new BlockCursor(stored.get(toHex(run.key))!).recordAt(place).subarray(RECORD_CRC_BYTES)).toEqual(
+              payload,
+            );
             if (drops.next().value) run.drop(place, payload.length + 17);
             else live.push(`${at}.${sub}`);
           }
@@ -173,6 +175,58 @@ describe("blocks of revisions", () => {
     const read = mains.map((main) => state.readRevision(main, 0, fillCache));
     for (const main of mains) expect(payloadIn(state.peekRevision(main, 0))).toEqual(payloadOf(main));
     expect(read.map(payloadIn)).toEqual(mains.map(payloadOf));
+    await state.close();
+  });
+
+  async function stateWith(revisions: readonly (readonly [main: number, sub: number, payload: Uint8Array])[]) {
+    const disk = new MemoryDisk({ clock: new FastClock(), random: seededRandom(seed) });
+    const records = revisions.map(([main, sub, payload]) => [revisionKey(main, sub), payload] as const);
+    const inventory = await createState(disk, "state-1", at(1, 1), records, checksum);
+    const opening = vi.spyOn(disk, "openDatabase");
+    const state = await StateBackend.open({ disk, stateNumber: 1, checksum, inventory });
+    return { state, lookUps: vi.spyOn(await opening.mock.results[0]!.value, "getSync").mock };
+  }
+
+  test(`reads in any order find exactly the revisions that were written (seed ${seed})`, async () => {
+    const lengths = fc.array(fc.constantFrom(9, 9, 9, 9, 1_500, 3_000), { maxLength: 3 });
+    const mains = fc.array(fc.oneof({ arbitrary: fc.constant([9]), weight: 4 }, lengths), { minLength: 30 });
+    const reads = fc.array(fc.tuple(fc.nat(31), fc.nat(3), fc.nat(2)), { minLength: 100 });
+    await fc.assert(
+      fc.asyncProperty(mains, reads, async (mains, reads) => {
+        const revisions = mains.flatMap((lengths, i) =>
+          lengths.map((length, sub) => [i + 1, sub, encodeUtf8(`${i + 1}.${sub}`.padEnd(length))] as const),
+        );
+        const { state } = await stateWith(revisions);
+        const asAWatch = mains.flatMap((_, i) => [0, 1, 2, 3].map((sub) => [i + 1, sub, 0] as const));
+        for (const [main, sub, how] of [...asAWatch, ...reads]) {
+          const record = how === 2 ? state.peekRevision(main, sub) : state.readRevision(main, sub, how === 0);
+          const written = revisions.find((one) => one[0] === main && one[1] === sub)?.[2];
+          expect(record && toHex(payloadIn(record)!)).toBe(written && toHex(written));
+        }
+        await state.close();
+      }),
+      { seed, numRuns: 30 },
+    );
+  });
+
+  test("a watch that catches up on single puts reads each block once, and looks up nothing else within it", async () => {
+    const { state, lookUps } = await stateWith(Array.from({ length: 50 }, (_, i) => [i + 1, 0, Uint8Array.of(i)]));
+    for (let main = 1; main <= 50; main++) {
+      expect(payloadIn(state.readRevision(main, 0))).toEqual(Uint8Array.of(main - 1));
+      expect(state.readRevision(main, 1)).toBeUndefined();
+    }
+    expect(lookUps.calls).toHaveLength(1);
+    await state.close();
+  });
+
+  test("scattered records come from the cache from their third read on", async () => {
+    const all = Array.from({ length: 200 }, (_, i) => [i + 1, 0, new Uint8Array(1_000)] as const);
+    const { state, lookUps } = await stateWith(all);
+    const soFar = [1, 2, 3].map(() => {
+      for (const main of [1, 50, 100, 150]) state.readRevision(main, 0);
+      return lookUps.calls.length;
+    });
+    expect(soFar).toEqual([4, 8, 8]);
     await state.close();
   });
 

@@ -110,3 +110,25 @@ test.each([true, false])(
     expect(left.length).toBeLessThanOrEqual(4_000 / 120);
   },
 );
+
+describe("admission", () => {
+  const record = new Uint8Array(300);
+  const admitted = (cache: ValueCache, first: number, count: number): number => {
+    let sum = 0;
+    for (let n = first; n < first + count; n++) if (cache.admits(Math.floor(n / 100), n % 100, record)) sum += 1;
+    return sum;
+  };
+
+  test("a scan that is longer than the cache gets few records in, also if it is repeated", () => {
+    const cache = new ValueCache(16 << 20);
+    for (let i = 0; i < 3; i++) expect(admitted(cache, 0, 100_000)).toBeLessThan(10_000);
+  });
+
+  test.each([0, 30_000])("all records that fit get in, at their second or third miss (after %d others)", (others) => {
+    const cache = new ValueCache(16 << 20);
+    admitted(cache, 1_000_000, others);
+    admitted(cache, 0, 20_000);
+    const [second, third] = [admitted(cache, 0, 20_000), admitted(cache, 0, 20_000)];
+    expect(others === 0 ? second : third).toBe(20_000);
+  });
+});
