@@ -1,5 +1,6 @@
 /** HashKV: etcd's hash over the records of the store, used to compare members (etcd-semantics 3.5). */
 import { encodeUtf8, writeCounter } from "../base/bytes.ts";
+import { BitColumn } from "../base/column.ts";
 import { crc32c } from "../base/crc32c.ts";
 import { StoreError } from "../base/errors.ts";
 import { revision } from "../base/ids.ts";
@@ -41,56 +42,75 @@ export function* hashKv(
   budget: Budget,
   cursor: HashCursor = { next: undefined },
 ): Slices<HashKvResult> {
-  const { compactRevision, revision: current, keys } = store;
-  const found = new RecordList();
-  /**
-   * For each record: it is not above the compact revision, and a read at the hashed revision does not see
-   * it. As in etcd, such records are hashed only if no key exists at the hashed revision.
-   */
-  const isSpare: boolean[] = [];
-  let keepsAny = false;
-  yield* keys.visitAll(budget, (key) => {
-    const newest = keys.findRecord(key, at);
-    const isKept = newest >= 0 && keys.versionOf(key, newest) !== 0;
-    if (isKept) keepsAny = true;
-    for (let record = keys.firstKept(key, compactRevision); record <= newest; record++) {
-      const main = keys.mainOf(key, record);
-      budget.left -= 1;
-      // Older etcd servers remove the tombstone at the compact revision and newer ones keep it. Neither hashes it.
-      if (main === compactRevision && keys.versionOf(key, record) === 0) continue;
-      isSpare.push(main <= compactRevision && !(isKept && record === newest));
-      found.add(main, keys.subOf(key, record), keys.bytesOf(key, record));
-    }
-  });
-  const { mains, subs } = found;
-  const order = yield* found.storedOrder(budget);
-  const hash = new RecordHash();
-  let done = 0;
-  const hashSlice = (): void => {
-    for (let bytes = 0; done < order.length && budget.left > 0 && bytes < SLICE_BYTES; done++) {
-      const at = order[done]!;
-      if (isSpare[at] && keepsAny) continue;
-      const kv = store.records.peek(mains[at]!, subs[at]!);
-      hash.add(mains[at]!, subs[at]!, kv);
-      bytes += kv.value.length;
-      budget.left -= 1;
-    }
-  };
-  while (done < order.length) {
-    cursor.next = { main: mains[order[done]!]!, sub: subs[order[done]!]! };
+  const { compactRevision, revision: current } = store;
+  const hash = new StoreHash(store, at, budget);
+  yield* store.keys.visitAll(budget, (key) => hash.collect(key));
+  const order = yield* hash.found.storedOrder(budget);
+  for (let done = 0; done < order.length; done = hash.addSlice(order, done)) {
+    cursor.next = { main: hash.found.mains[order[done]!]!, sub: hash.found.subs[order[done]!]! };
     yield;
-    hashSlice();
   }
   return { kind: "hashKv", revision: current, hash: hash.digest(), compactRevision, hashRevision: revision(at) };
 }
 
-/** Collects records in one buffer, because each call of the checksum costs as much as a short record. */
-class RecordHash {
+/** A class, because V8 would compile closures again for each hash, and a member rarely computes one. */
+class StoreHash {
+  readonly found = new RecordList();
+  readonly #store: Store;
+  readonly #at: number;
+  readonly #compactRevision: number;
+  readonly #budget: Budget;
+  /**
+   * For each record: it is not above the compact revision, and a read at the hashed revision does not see
+   * it. As in etcd, such records are hashed only if no key exists at the hashed revision.
+   */
+  readonly #isSpare = new BitColumn();
+  #keepsAny = false;
   #crc = crc32c(encodeUtf8("key"));
+  /** Collects records, because each call of the checksum costs as much as a short record. */
   #bytes = new Uint8Array(BUFFER_BYTES);
   #length = 0;
 
-  add(main: number, sub: number, kv: KeyValue): void {
+  constructor(store: Store, at: number, budget: Budget) {
+    this.#store = store;
+    this.#at = at;
+    this.#compactRevision = store.compactRevision;
+    this.#budget = budget;
+  }
+
+  /** Adds the records of a key to `found`. */
+  collect(key: number): void {
+    const { keys } = this.#store;
+    const compactRevision = this.#compactRevision;
+    const newest = keys.findRecord(key, this.#at);
+    const isKept = newest >= 0 && keys.versionOf(key, newest) !== 0;
+    if (isKept) this.#keepsAny = true;
+    for (let record = keys.firstKept(key, compactRevision); record <= newest; record++) {
+      const main = keys.mainOf(key, record);
+      this.#budget.left -= 1;
+      // Older etcd servers remove the tombstone at the compact revision and newer ones keep it. Neither hashes it.
+      if (main === compactRevision && keys.versionOf(key, record) === 0) continue;
+      if (main <= compactRevision && !(isKept && record === newest)) this.#isSpare.set(this.found.length, true);
+      this.found.add(main, keys.subOf(key, record), keys.bytesOf(key, record));
+    }
+  }
+
+  /** Hashes the records from `order[from]` on. Returns where the next slice begins. */
+  addSlice(order: readonly number[], from: number): number {
+    const { mains, subs } = this.found;
+    let done = from;
+    for (let bytes = 0; done < order.length && this.#budget.left > 0 && bytes < SLICE_BYTES; done++) {
+      const at = order[done]!;
+      if (this.#keepsAny && this.#isSpare.get(at)) continue;
+      const kv = this.#store.records.peek(mains[at]!, subs[at]!);
+      this.#add(mains[at]!, subs[at]!, kv);
+      bytes += kv.value.length;
+      this.#budget.left -= 1;
+    }
+    return done;
+  }
+
+  #add(main: number, sub: number, kv: KeyValue): void {
     const maxBytes = RECORD_KEY_BYTES + FIELDS_BYTES + kv.key.length + kv.value.length;
     if (this.#length + maxBytes > this.#bytes.length) {
       this.digest();
