@@ -51,7 +51,12 @@ export const forNode = (commit) => ({
       groups: [
         // What every command needs.
         { name: "base", test: /src.(base.|(cli.exit|client.addresses|platform.(log|node.(clock|files)))\.ts)/ },
-        { name: "client", test: /src.(concurrency.|(embed.connect|health.autopilot)\.ts)/ },
+        {
+          name: "client",
+          test: /src.(concurrency.|(embed.connect|health.autopilot|protocol.(permission|readiness))\.ts)/,
+        },
+        // The client of a real etcd needs no code of a member.
+        { name: "etcd", test: /src.protocol.(etcd.|folders\.ts)/ },
         // With `thread`, the application's thread loads no more than this.
         { name: "node", test: /src.embed.(node|snapshot|thread)\.ts/ },
         // `saveSnapshot` verifies its file without the code of a member.

@@ -13,6 +13,7 @@ import { silent } from "../platform/log.ts";
 import { quoted } from "../platform/node/own-command.ts";
 import type { Request } from "../protocol/requests.ts";
 import type { Response } from "../protocol/responses.ts";
+import type { StaticMember } from "../raft-host/options.ts";
 import { booleanOf, checkEtcdctlEnv, constantCase, envName, settingEnvName } from "./environment.ts";
 import { CommandError, EXIT, fail, reasonOf, SilentExit, withRunnableCommands } from "./exit.ts";
 import { type Format, formatOf } from "./output/formats.ts";
@@ -79,6 +80,17 @@ export function commaList(text: string): readonly string[] {
   if (items.some((item) => item === ""))
     throw new InvalidArgumentError("Expected a comma-separated list without empty items.");
   return items;
+}
+
+/** Parses a member list as in etcd's --initial-cluster: `n1=ws://127.0.0.1:7401,n2=...`. */
+export function parseMemberList(text: string): readonly StaticMember[] {
+  return commaList(text).map((item) => {
+    const equals = item.indexOf("=");
+    const [name, peerUrl] = [item.slice(0, equals), item.slice(equals + 1)];
+    if (equals < 1 || peerUrl === "")
+      throw new InvalidArgumentError("Expected name=ws://host:port,name=ws://host:port.");
+    return { name, peerUrl };
+  });
 }
 
 /** The value of a global switch: its flag, or else its variable. */

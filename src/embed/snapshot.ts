@@ -1,6 +1,7 @@
 import { restorable } from "../backup/chain.ts";
 import { nameOf } from "../backup/names.ts";
 import { urlOf } from "../base/backup-names.ts";
+import { freeBytes } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -66,6 +67,7 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
     for await (const bytes of stream) {
       yield bytes;
       written += bytes.length;
+      freeBytes(bytes);
       onProgress?.(written, Math.max(written, estimatedBytes));
     }
   };

@@ -5,7 +5,6 @@
 import { InvalidArgumentError } from "commander";
 import type { MemberTls } from "../../embed/tls.ts";
 import { UI_MODES, type UiMode } from "../../protocol/request-table.ts";
-import type { StaticMember } from "../../raft-host/options.ts";
 import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../../server/background/compactor.ts";
 import { commaList, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
 
@@ -102,16 +101,6 @@ const ETCD_FLAGS: Readonly<Record<string, Flag>> = {
 
 const camel = (flag: string): string => flag.replace(/-(.)/g, (_, letter: string) => letter.toUpperCase());
 const kebab = (name: string): string => name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-/** Parses a member list as in etcd's --initial-cluster: `n1=ws://127.0.0.1:7401,n2=...`. */
-export function parseMemberList(text: string): readonly StaticMember[] {
-  return commaList(text).map((item) => {
-    const equals = item.indexOf("=");
-    const [name, peerUrl] = [item.slice(0, equals), item.slice(equals + 1)];
-    if (equals < 1 || peerUrl === "")
-      throw new InvalidArgumentError("Expected name=ws://host:port,name=ws://host:port.");
-    return { name, peerUrl };
-  });
-}
 
 export function addSettings(command: QuorateCommand): QuorateCommand {
   command

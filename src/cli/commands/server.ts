@@ -4,10 +4,18 @@ import { type Command, InvalidArgumentError, Option } from "commander";
 import type { AutopilotOptions } from "../../autopilot/options.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import type { NodeOptions } from "../../embed/options.ts";
-import { addSettings, parseMemberList, settingsOf } from "../cluster/settings.ts";
+import { addSettings, settingsOf } from "../cluster/settings.ts";
 import { checkEtcdEnv, variableOf } from "../environment.ts";
 import { fail } from "../exit.ts";
-import { commaList, connectionOf, globalsOf, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
+import {
+  commaList,
+  connectionOf,
+  globalsOf,
+  parseDuration,
+  parseMemberList,
+  type QuorateCommand,
+  wholeNumber,
+} from "../globals.ts";
 
 type Peers = NonNullable<NodeOptions["peers"]>;
 

@@ -6,9 +6,8 @@ import type { Command } from "commander";
 import { quoted } from "../../platform/node/own-command.ts";
 import type { StaticMember } from "../../raft-host/options.ts";
 import type { ResolvedCluster } from "../cluster/config.ts";
-import { parseMemberList } from "../cluster/settings.ts";
 import { CommandError, fail, reasonOf, withRunnableCommands } from "../exit.ts";
-import { globalsOf, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
+import { globalsOf, parseMemberList, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
 
 interface RestoreFlags {
   readonly dataDir?: string;

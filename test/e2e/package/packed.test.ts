@@ -175,6 +175,19 @@ it.each(["", "autopilot: true, backup: { url: 'file:backups' }"])(
   },
 );
 
+it("a client that speaks the etcd v3 API loads no code of the member", async () => {
+  await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+  const dir = folder("etcd-files");
+  const options = { endpoints: new URL(node.clientUrl!).host, protocol: "etcd" };
+  const program = `require("quorate").connect(${JSON.stringify(options)}).then(async (client) => {
+    await client.put("a", "1");
+    await client.close();
+    console.log(Object.keys(require.cache).join());
+  });`;
+  writeFileSync(join(dir, "program.cjs"), program);
+  expect((await run(dir, "node", "program.cjs")).match(/(?<=dist.cjs.)(etcd|member)(?=\.js)/g)).toEqual(["etcd"]);
+});
+
 it.each([
   ["s3://bucket", "@aws-sdk/client-s3"],
   ["gs://bucket", "google-auth-library"],
@@ -192,8 +205,11 @@ it("the command loads the client and the member only if it needs them", async ()
   const main = join(project, "node_modules/quorate/dist/cli/main.js");
   const loaded = async (...args: readonly string[]) =>
     (await run(dir, "node", "-r", "./list.cjs", main, ...args)).match(/(?<=dist.cjs.)(base|client|member)(?=\.js)/g);
+  const endpoints = ["--endpoints", node.clientUrl!];
   expect(await loaded("version")).toEqual(["base"]);
-  expect(await loaded("get", "a", "--endpoints", node.clientUrl!)).toEqual(["base", "client"]);
+  for (const command of ["get a", "snapshot save backup.snap", "endpoint hashkv", "user list"]) {
+    expect(await loaded(...command.split(" "), ...endpoints), command).toEqual(["base", "client"]);
+  }
 });
 
 it.each([
