@@ -1,5 +1,5 @@
 /** Estimates of the memory that requests and results take, for the memory budget. */
-import type { KeyValue } from "../protocol/key-value.ts";
+import { lengthOf, type ResultRecord } from "../protocol/fast-path.ts";
 import type { Request, TxnRequest } from "../protocol/requests.ts";
 import type { HttpExchange, HttpRequest } from "./http-exchange.ts";
 
@@ -51,8 +51,8 @@ function objectsOf({ compare, success, failure }: TxnRequest): number {
   return count;
 }
 
-export function rangeCost(kvs: readonly KeyValue[]): number {
-  let bytes = OBJECT_OVERHEAD * Math.min(kvs.length, OBJECTS_MAX);
-  for (const { key, value } of kvs) bytes += key.length + value.length;
+export function rangeCost(records: readonly ResultRecord[]): number {
+  let bytes = OBJECT_OVERHEAD * Math.min(records.length, OBJECTS_MAX);
+  for (const record of records) bytes += lengthOf(record);
   return bytes;
 }

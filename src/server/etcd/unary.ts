@@ -15,7 +15,8 @@ import {
 } from "../../protocol/etcd/messages.ts";
 import { GRPC, GrpcError, neverProposed } from "../../protocol/etcd/status.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../../protocol/etcd/version.ts";
-import { copyKeyValue } from "../../protocol/key-value.ts";
+import { keyValueOf, type ResultRecord, recordsIn } from "../../protocol/fast-path.ts";
+import { copyKeyValue, type KeyValue } from "../../protocol/key-value.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../protocol/responses.ts";
@@ -52,7 +53,7 @@ function asEtcd(response: Response): Response {
 
 function inChunks(clock: Clock, { header, result }: Response): ChunkedResponse | undefined {
   if (result.kind !== "range" || !isLargeRange(result)) return undefined;
-  const [range, cost] = [{ header, result }, rangeCost(result.kvs)];
+  const [range, cost] = [{ header, result }, rangeCost(recordsIn(result))];
   return { result, cost, protobuf: () => rangeInChunks(range), json: () => jsonChunks(clock, range, cost) };
 }
 
@@ -61,10 +62,8 @@ async function jsonChunks(
   { header, result }: Response<RangeResult>,
   cost: number,
 ): Promise<Iterable<string>> {
-  const { kind, revision, count, more, kvs } = result;
-  // Not `result` itself, which may also hold its packed records.
-  const plain = { kind, revision, count, more, kvs };
-  const kept = cost <= COPIED_COST_MAX ? await convertInSlices(clock, plain, kvs, copyKeyValue) : plain;
+  const copy = (record: ResultRecord): KeyValue => copyKeyValue(keyValueOf(record));
+  const kept = cost <= COPIED_COST_MAX ? await convertInSlices(clock, result, recordsIn(result), copy) : result;
   return { [Symbol.iterator]: () => rangeJsonInChunks({ header, result: kept }) };
 }
 
