@@ -175,7 +175,13 @@ describe("round trip", () => {
         const record = encodePut(one);
         expect(decodeRevision(one.modRevision, record)).toEqual(one);
         const packed = new PackedPut(one.modRevision, encodePut(one, HEADROOM));
-        const result = new PackedRange(revision(9), [packed, packed], true, sub);
+        const amidOthers = Uint8Array.of(1, ...encodePut(one, HEADROOM), 2).subarray(1, -1);
+        const result = new PackedRange(
+          revision(9),
+          [packed, new PackedPut(one.modRevision, amidOthers, true)],
+          true,
+          sub,
+        );
         const plain: RangeResult = { kind: "range", revision: revision(9), kvs: [one, one], more: true, count: sub };
         expect(result.kvs).toEqual(plain.kvs);
         const written = writeResponse(7, 3, result)!;
