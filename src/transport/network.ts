@@ -27,8 +27,11 @@ export interface Connection {
   readonly bufferedBytes: number;
   /** How many bytes have arrived so far, including those of unfinished frames. Absent if frames always arrive whole. */
   readonly receivedBytes?: number;
-  /** The bytes must not change until `bufferedBytes` is 0. Does nothing once the connection is closed. */
-  send(frame: Uint8Array): void;
+  /**
+   * The bytes must not change until `bufferedBytes` is 0, or until `onSent` is called. Only a real socket calls it, and only
+   * for a long frame. Does nothing once the connection is closed.
+   */
+  send(frame: Uint8Array, onSent?: () => void): void;
   /** The other side's `onClose` gets the reason, truncated to 120 bytes. */
   close(reason: string): void;
   /** Call this when a member has given its proof, or a client has sent its hello. `handshakeBytes` then no longer applies. */

@@ -192,7 +192,7 @@ export class WebSocketConnection implements Connection {
     return this.#open?.stream.bytesRead ?? this.#finalReceivedBytes;
   }
 
-  send(frame: Uint8Array): void {
+  send(frame: Uint8Array, onSent?: () => void): void {
     if (this.#ended || this.#open?.socket.readyState !== WebSocket.OPEN) return;
     const { socket, stream } = this.#open;
     const before = socket.bufferedAmount;
@@ -203,7 +203,7 @@ export class WebSocketConnection implements Connection {
     }
     const isShort = frame.length <= SHORT_FRAME_BYTES;
     if (isShort) stream.write(withHead(frame, this.path === undefined, before > 0));
-    else socket.send(frame);
+    else socket.send(frame, onSent && ((error) => error ?? onSent()));
     this.#unsent?.wrote(before, socket.bufferedAmount, isShort ? undefined : this.#libraryOverhead);
   }
 

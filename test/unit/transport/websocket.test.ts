@@ -387,3 +387,24 @@ test("frames of every length arrive whole and in order, in both directions", asy
     expect(Buffer.concat(got).equals(Buffer.concat(frames))).toBe(true);
   }
 });
+
+test("a frame may be freed once it is sent, also if its receiver has stalled", async () => {
+  const { listener, heard } = await serve();
+  const socket = await foreignClient(listener.url);
+  const received: Buffer[] = [];
+  socket.on("message", (data: Buffer) => received.push(data));
+  socket.pause();
+  await until(() => heard.length === 1);
+  const { connection } = heard[0]!;
+  const frames: Uint8Array<ArrayBuffer>[] = [];
+  while (connection.bufferedBytes < 4 << 20) {
+    const frame = new Uint8Array(1 << 20).fill(frames.length + 1);
+    frames.push(frame);
+    connection.send(frame, () => frame.buffer.transfer(0));
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  expect(frames.at(-1)!.buffer.detached).toBe(false);
+  socket.resume();
+  await until(() => received.length === frames.length && frames.every(({ buffer }) => buffer.detached));
+  expect(received.map((data, i) => data.equals(Buffer.alloc(1 << 20, i + 1)))).not.toContain(false);
+});
