@@ -35,10 +35,10 @@ export class Pod implements AsyncDisposable {
       thread,
       ...own,
     };
-    // The sizes that Node.js 24 chooses under such a limit.
+    // The sizes that Node.js 26 chooses under such a limit.
     const v8 = [
       `--max-old-space-size=${Math.max(256, limitMib / 2)}`,
-      `--max-semi-space-size=${limitMib > 512 ? 16 : 1}`,
+      `--max-semi-space-size=${Math.min(16, 2 ** Math.ceil(Math.log2(limitMib / 128)))}`,
     ];
     const module = pathToFileURL(join(dist, "index.mjs")).href;
     const settings = JSON.stringify({ module, memoryLimitBytes: limitMib * 2 ** 20, options });

@@ -33,7 +33,6 @@ export interface OpenSnapshot {
   readonly mayLackWrites?: boolean;
   /** The names of the corrupt objects that it has gone around. */
   readonly corrupt: readonly string[];
-  /** Not `Symbol.asyncDispose`, which a `vm` context of Node.js 20 lacks. */
   readonly close: () => Promise<void>;
 }
 

@@ -18,7 +18,7 @@ import { anonymousMb } from "../../support/process-stats.ts";
 
 const LIMIT_MIB = 256;
 const VOLUME_MIB = 128;
-const V8_FLAGS = ["--max-old-space-size=256", "--max-semi-space-size=1"];
+const V8_FLAGS = ["--max-old-space-size=256", "--max-semi-space-size=2"];
 const PROGRAM = fileURLToPath(new URL("small-pod.mjs", import.meta.url));
 const SAMPLE_MS = 50;
 const TIMEOUT_MS = 1_200_000;
