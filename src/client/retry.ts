@@ -5,6 +5,7 @@
 
 import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
+import { isBacklogged } from "../protocol/channel.ts";
 import { isSerializableTxn, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
@@ -93,7 +94,7 @@ export function mayRetry(request: Request, error: unknown, rejections: number, m
 /** Whether a retry may succeed, on this member or another. */
 function isRetryable(error: StoreError, rejections: number, members: number): boolean {
   if (WRONG_MEMBER.has(error.code)) return rejections < members;
-  return TRANSIENT.has(error.code) || (members > 0 && MEMBER_FAILURES.has(error.code));
+  return TRANSIENT.has(error.code) || isBacklogged(error) || (members > 0 && MEMBER_FAILURES.has(error.code));
 }
 
 /**

@@ -1,6 +1,6 @@
 /** A channel: a client's connection to one server, over a socket or in process. */
 import type { Abortable } from "../base/abort.ts";
-import type { StoreError } from "../base/errors.ts";
+import { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { RangeRequest, Request } from "./requests.ts";
 import type { RangeResult, Response, ResultOf } from "./responses.ts";
@@ -128,3 +128,16 @@ export interface RetirableChannel extends Channel {
 
 /** The reason for the errors of `RetirableChannel.retire`. */
 export const RETIRED = "the client switched to another member";
+
+/**
+ * A member rejects a call while too many bytes of earlier responses wait on its connection. This error arrives behind
+ * them, so the client can retry at once.
+ */
+export function backlogged(): StoreError {
+  const message = "quorate: too many large responses wait on this connection";
+  return new StoreError("TOO_MANY_REQUESTS", { message, details: { reason: "backlog" } });
+}
+
+export function isBacklogged({ code, details }: StoreError): boolean {
+  return code === "TOO_MANY_REQUESTS" && details.reason === "backlog";
+}

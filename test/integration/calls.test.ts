@@ -124,3 +124,21 @@ describe("a value that is too large", () => {
     expect(node.members).toHaveLength(1);
   });
 });
+
+test("large responses that wait on a connection fail no other call of the client", async () => {
+  await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });
+  await using client = await connect({ endpoints: [node.clientUrl!], timeoutMs: 60_000 });
+  for (let i = 0; i < 24; i++) await client.put(`large/${i}`, new Uint8Array(1 << 20));
+  let isReading = true;
+  const reading = Promise.all([1, 2, 3].map(() => client.get("large/", { prefix: true }))).finally(() => {
+    isReading = false;
+  });
+  const writing = (async () => {
+    let puts = 0;
+    for (; isReading; puts++) await client.put("small", "1");
+    return puts;
+  })();
+  const [responses, puts] = await Promise.all([reading, writing]);
+  expect(responses.map(({ kvs }) => kvs.length)).toEqual([24, 24, 24]);
+  expect((await client.get("small")).kvs[0]?.version).toBe(puts);
+});

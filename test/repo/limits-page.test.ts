@@ -34,6 +34,7 @@ const CONSTANTS: Record<string, readonly [name: string, file: string]> = {
   "roles of a user": ["LIST_MAX", "server/services/auth.ts"],
   "an auth token over WebSocket": ["LOGIN_BYTES_MAX", "transport/client-wire.ts"],
   "headers of an HTTP/2 request": ["HEADER_BYTES_MAX", "transport/http2/connection.ts"],
+  "responses that wait on one WebSocket connection": ["REJECT_BACKLOG_BYTES", "server/listeners/websocket.ts"],
   "watchers of one watch stream": ["WATCHERS_MAX", "transport/watch-flow.ts"],
   "writes in flight": ["maxPendingProposals", "raft-host/options.ts"],
   "committed writes that wait to be applied": ["APPLY_BACKLOG_MAX", "raft-host/raft-host.ts"],

@@ -51,6 +51,7 @@ export interface SessionOptions {
 
 const STOPPING = "the server is stopping";
 const TICK_MS = 500;
+const REJECT_BACKLOG_BYTES = 16 << 20;
 /** The maximum message size before the hello, so that an unauthenticated caller takes little memory. */
 const HELLO_BYTES_MAX = 4_096;
 
@@ -79,7 +80,7 @@ export class ClientProtocolServer {
       maxMessageBytes: options.maxFrameBytes,
       maxCalls: options.maxCalls ?? 16_384,
       maxCallBytes: options.maxCallBytes ?? 64 << 20,
-      rejectBacklogBytes: options.rejectBacklogBytes ?? 16 << 20,
+      rejectBacklogBytes: options.rejectBacklogBytes ?? REJECT_BACKLOG_BYTES,
       maxBacklogBytes: options.maxBacklogBytes ?? 256 << 20,
       handshakeTicks: Math.ceil((options.handshakeMs ?? 5_000) / TICK_MS),
       idleTicks: Math.ceil((options.idleMs ?? 30_000) / TICK_MS),
