@@ -259,6 +259,23 @@ function patchTemporal(): (() => void)[] {
   ];
 }
 
+/** Without a date, these read the real clock. `format` is a getter, which returns a bound function. */
+function patchIntl(): (() => void)[] {
+  const { prototype } = Intl.DateTimeFormat;
+  const format = Object.getOwnPropertyDescriptor(prototype, "format")!;
+  function get(this: Intl.DateTimeFormat): Intl.DateTimeFormat["format"] {
+    const real = format.get!.call(this);
+    return (date = Date.now()) => real(date);
+  }
+  Object.defineProperty(prototype, "format", { ...format, get });
+  return [
+    () => void Object.defineProperty(prototype, "format", format),
+    patch(prototype, "formatToParts", (host, [date], _, self: Intl.DateTimeFormat) =>
+      date === undefined ? self.formatToParts(wallNow(host)) : UNCHANGED,
+    ),
+  ];
+}
+
 function patchTime(): (() => void)[] {
   const RealDate = Date;
   const SimulatedDate = new Proxy(RealDate, {
@@ -278,6 +295,7 @@ function patchTime(): (() => void)[] {
     replace(globalThis, "Date", SimulatedDate),
     replace(RealDate.prototype, "constructor", SimulatedDate),
     ...patchTemporal(),
+    ...patchIntl(),
     ...[...new Set([performance, nodePerformance])].map((each) => patch(each, "now", (host) => host.now())),
     ...[...new Set([performance, nodePerformance])].map(patchTimeOrigin),
     patch(process.hrtime, "bigint", (host) => BigInt(nanoseconds(host))),

@@ -290,6 +290,17 @@ describe("faults", () => {
     expect(seen).toEqual([`${time}Z`, `${time}+00:00[UTC]`, time, time, Temporal.Now.timeZoneId()]);
   });
 
+  test("`Intl.DateTimeFormat` formats the machine's wall clock, unless it gets a date", async () => {
+    const intl = new Intl.DateTimeFormat("en", { dateStyle: "short", timeStyle: "medium" });
+    let seen: unknown[] = [];
+    let time = 0;
+    await runOne(async () => {
+      time = Date.now();
+      seen = [intl.format(), intl.formatToParts(), intl.format(0), intl.formatToParts(0)];
+    }, {});
+    expect(seen).toEqual([intl.format(time), intl.formatToParts(time), intl.format(0), intl.formatToParts(0)]);
+  });
+
   test("`randomUUIDv7` has the machine's wall clock, and repeats with the seed", async () => {
     const seen: [string, number][] = [];
     for (let i = 0; i < 2; i++) await runOne(async () => void seen.push([randomUUIDv7(), Date.now()]), {});
