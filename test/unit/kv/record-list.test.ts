@@ -73,6 +73,15 @@ describe("keys that were written in scattered order", () => {
     expect(reads.calls.map((call: readonly unknown[]) => call[2])).toEqual(Array(KEYS).fill(isCached));
   });
 
+  test("a page of a list caches only its first values, because a second list would fill the cache", () => {
+    const member = new Member();
+    for (let i = 0; i < 300; i++) member.apply({ kind: "put", key: bytes(`k${1_000 + i}`), value: bytes("v") });
+    const reads = vi.spyOn(member.state, "readRevision").mock;
+    member.ask({ ...ALL, pageBytes: 1 << 20 });
+    const fills = reads.calls.map((call: readonly unknown[]) => call[2]);
+    expect(fills).toEqual([...Array(256).fill(true), ...Array(44).fill(false)]);
+  });
+
   test("a range that is too large reads none of them", () => {
     const { member, reads } = open(1_000);
     const read = member.machine.startRange(ALL, 10_000);
