@@ -131,7 +131,7 @@ export const RETIRED = "the client switched to another member";
 
 /**
  * A member rejects a call while too many bytes of earlier responses wait on its connection. This error arrives behind
- * them, so the client can retry at once.
+ * them, so a retry is likely to succeed.
  */
 export function backlogged(): StoreError {
   const message = "quorate: too many large responses wait on this connection";

@@ -106,6 +106,12 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     probe: ONCE,
   },
   {
+    id: "x-new-number-after-backlog",
+    what: "a write that may have been applied gets a new sequence number behind a large response",
+    edits: [{ in: "nextStep", find: " && !wasUnknown", replace: "" }],
+    probe: { kind: "rule", file: "test/unit/client/exactly-once.test.ts", name: "after a dropped response" },
+  },
+  {
     id: "x-refused-for-good",
     what: "a call is reported as rejected because of its last attempt, though an earlier one is applied",
     edits: [{ in: "finalError", find: "!wasUnknown", replace: "true" }],

@@ -6,7 +6,7 @@ import type { Client } from "../../../src/client/client.ts";
 import { type ClientOperation, Registration, Registrations } from "../../../src/client/exactly-once.ts";
 import { finalError, isFinal, nextStep } from "../../../src/client/retry.ts";
 import { op } from "../../../src/client/txn.ts";
-import type { OperationId } from "../../../src/protocol/channel.ts";
+import { backlogged, type OperationId } from "../../../src/protocol/channel.ts";
 import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { INFLIGHT_WRITES_MAX } from "../../../src/state-machine/client-sessions.ts";
@@ -98,6 +98,15 @@ describe("a client's writes", () => {
     expect((await rig.script.settle(rig.client.put("a", ""))).revision).toBe(5);
     expect(rig.writes.map(({ operation }) => operation.sequence)).toEqual([1, 1, 1, 1, 1]);
     expect(new Set(rig.writes.map(({ member }) => member)).size).toBe(3);
+  });
+
+  test("get a new sequence number after a dropped response, unless an attempt may have been applied", async () => {
+    const rig = await open(1);
+    for (const answers of [[backlogged()], [LOST, backlogged()]]) {
+      rig.meets(...answers);
+      await rig.script.settle(rig.client.put("a", ""));
+    }
+    expect(rig.writes.map(({ operation }) => operation.sequence)).toEqual([1, 2, 3, 3, 3]);
   });
 
   test("are retried in process too, on the same member", async () => {
