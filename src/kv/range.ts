@@ -12,9 +12,6 @@ import { limitOf, SortedRecords } from "./sorted-records.ts";
 import { endOf, type KeyWalker, type Store, sizeOf } from "./store.ts";
 import type { Budget, Slices } from "./time-slicing.ts";
 
-/** A page of a list caches only its first values. Two long lists side by side would evict all others. */
-const CACHED_PER_PAGE = 256;
-
 export interface ReadContext {
   /** The revision to read at. */
   readonly at: number;
@@ -83,7 +80,6 @@ function* readKeys(store: Store, request: RangeRequest, span: Span, context: Ran
 function* readPacked(store: Store, request: RangeRequest, span: Span, context: RangeContext): Slices<RangeResult> {
   const { keys, records } = store;
   const { current, budget, resultLimit } = context;
-  const cachedMax = request.pageBytes === undefined ? Infinity : CACHED_PER_PAGE;
   const list = new RecordList();
   const { count, more } = yield* scan(store, request, span, context, (key, record) => {
     const bytes = keys.bytesOf(key, record);
@@ -91,7 +87,9 @@ function* readPacked(store: Store, request: RangeRequest, span: Span, context: R
     list.add(keys.mainOf(key, record), keys.subOf(key, record), bytes);
     return true;
   });
-  const packed = resultLimit.exceeded ? [] : yield* list.readPacked(records, budget, cachedMax);
+  // Two long lists side by side would evict all other values.
+  const mayCache = request.pageBytes === undefined || !more;
+  const packed = resultLimit.exceeded ? [] : yield* list.readPacked(records, budget, mayCache);
   return new PackedRange(current, packed, more, count);
 }
 

@@ -41,24 +41,24 @@ export class RecordList {
     this.#bytes += bytes;
   }
 
-  /** Returns the records in the order of the list. They must be puts. At most the first `cachedMax` are cached. */
-  readPacked(records: Records, budget: Budget, cachedMax: number): Slices<PackedKeyValue[]> {
-    return this.#read(records, budget, cachedMax, asPacked);
+  /** Returns the records in the order of the list. They must be puts. */
+  readPacked(records: Records, budget: Budget, mayCache: boolean): Slices<PackedKeyValue[]> {
+    return this.#read(records, budget, mayCache, asPacked);
   }
 
   /** Like `readPacked`, and decodes the records. */
   readKeyValues(records: Records, budget: Budget): Slices<KeyValue[]> {
-    return this.#read(records, budget, Infinity, unpacked);
+    return this.#read(records, budget, true, unpacked);
   }
 
-  *#read<T>(records: Records, budget: Budget, cachedMax: number, convert: (record: PackedKeyValue) => T): Slices<T[]> {
+  *#read<T>(records: Records, budget: Budget, mayCache: boolean, convert: (record: PackedKeyValue) => T): Slices<T[]> {
     const { mains, subs } = this;
-    const cached = this.#bytes > CACHED_BYTES_MAX ? 0 : cachedMax;
+    const fillCache = mayCache && this.#bytes <= CACHED_BYTES_MAX;
     const results = new Array<T>(this.length);
     const order = yield* this.storedOrder(budget);
     for (let i = 0; i < order.length; i++) {
       const at = order[i]!;
-      const record = records.pack(mains[at]!, subs[at]!, at < cached);
+      const record = records.pack(mains[at]!, subs[at]!, fillCache);
       results[at] = convert(record);
       budget.left -= stepsFor(record.length);
       if (budget.left <= 0) yield;

@@ -73,13 +73,13 @@ describe("keys that were written in scattered order", () => {
     expect(reads.calls.map((call: readonly unknown[]) => call[2])).toEqual(Array(KEYS).fill(isCached));
   });
 
-  test("a page of a list caches only its first values, because a second list would fill the cache", () => {
-    const member = new Member();
-    for (let i = 0; i < 300; i++) member.apply({ kind: "put", key: bytes(`k${1_000 + i}`), value: bytes("v") });
-    const reads = vi.spyOn(member.state, "readRevision").mock;
-    member.ask({ ...ALL, pageBytes: 1 << 20 });
-    const fills = reads.calls.map((call: readonly unknown[]) => call[2]);
-    expect(fills).toEqual([...Array(256).fill(true), ...Array(44).fill(false)]);
+  test.each([
+    ["the last page of a list is cached", 1 << 20, true],
+    ["other pages are not, because a second list would fill the cache", 20_000, false],
+  ])("%s", (_, pageBytes, isCached) => {
+    const { member, reads } = open(4_000);
+    member.ask({ ...ALL, pageBytes });
+    expect(new Set(reads.calls.map((call: readonly unknown[]) => call[2]))).toEqual(new Set([isCached]));
   });
 
   test("a range that is too large reads none of them", () => {
