@@ -262,6 +262,7 @@ function patchTemporal(): (() => void)[] {
 /** Without a date, these read the real clock. `format` is a getter, which returns a bound function. */
 function patchIntl(): (() => void)[] {
   const { prototype } = Intl.DateTimeFormat;
+  const { formatToParts } = prototype;
   const format = Object.getOwnPropertyDescriptor(prototype, "format")!;
   function get(this: Intl.DateTimeFormat): Intl.DateTimeFormat["format"] {
     const real = format.get!.call(this);
@@ -271,7 +272,7 @@ function patchIntl(): (() => void)[] {
   return [
     () => void Object.defineProperty(prototype, "format", format),
     patch(prototype, "formatToParts", (host, [date], _, self: Intl.DateTimeFormat) =>
-      date === undefined ? self.formatToParts(wallNow(host)) : UNCHANGED,
+      date === undefined ? formatToParts.call(self, wallNow(host)) : UNCHANGED,
     ),
   ];
 }

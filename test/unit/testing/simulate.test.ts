@@ -301,6 +301,20 @@ describe("faults", () => {
     expect(seen).toEqual([intl.format(time), intl.formatToParts(time), intl.format(0), intl.formatToParts(0)]);
   });
 
+  test("a subclass of `Intl.DateTimeFormat` can override `formatToParts`", async () => {
+    class Reversed extends Intl.DateTimeFormat {
+      override formatToParts(date?: number) {
+        return super.formatToParts(date).reverse();
+      }
+    }
+    let seen: unknown[] = [];
+    await runOne(async () => {
+      seen = [new Reversed("en").formatToParts(), new Reversed("en").formatToParts(Date.now())];
+    }, {});
+    expect(seen[0]).toHaveLength(5);
+    expect(seen[0]).toEqual(seen[1]);
+  });
+
   test("`randomUUIDv7` has the machine's wall clock, and repeats with the seed", async () => {
     const seen: [string, number][] = [];
     for (let i = 0; i < 2; i++) await runOne(async () => void seen.push([randomUUIDv7(), Date.now()]), {});
