@@ -52,7 +52,8 @@ interface Marker {
 
 /**
  * Runs `fn` once for the whole cluster, however many processes call this. Calls that arrive while `fn` runs wait until
- * it has finished. Later calls return immediately. Returns true if this call ran `fn` and marked it as done.
+ * it has finished. Later calls return immediately. Returns true if this call ran `fn` and marked it as done. The
+ * result of `fn` is ignored.
  *
  * After `fn` has finished, the key `name` is written, with the fencing token of the run as its value. The lock
  * `<name>/.lock`, or the lock `skipIfRunning`, ensures that only one process runs `fn` at a time. So `fn` may write other
@@ -79,7 +80,7 @@ interface Marker {
 export async function initializeOnce(
   client: ClientView,
   name: string | Uint8Array,
-  fn: (run: LockHandle) => Promise<void> | void,
+  fn: (run: LockHandle) => unknown,
   options: InitializeOptions = {},
 ): Promise<boolean> {
   check(clientSchema, client, "client");

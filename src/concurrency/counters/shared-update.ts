@@ -9,7 +9,7 @@ import { quoted } from "../../base/printable.ts";
 import type { RequestOptions } from "../../client/kv.ts";
 import { rejectYielding } from "../../client/loops.ts";
 import type { ClientView } from "../../client/namespace.ts";
-import { sleep } from "../../platform/clock.ts";
+import { type Clock, sleep } from "../../platform/clock.ts";
 import type { KeyValue } from "../../protocol/key-value.ts";
 import type { PutRequest, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult } from "../../protocol/responses.ts";
@@ -46,6 +46,7 @@ interface ClientUpdates {
   /** A `KeyUpdates` for each format and whole key. A key without calls has no entry. */
   readonly keys: Map<string, unknown>;
   waitingBytes: number;
+  rejection?: Promise<never> | undefined;
 }
 
 /** The key is `host.closed`, which a client shares with its namespaces. */
@@ -61,16 +62,13 @@ export async function update<S, R>(
 ): Promise<R> {
   const { clock, closed, prefix, queueBytes = Infinity } = client.host;
   if (key.length === 0) throw new StoreError("EMPTY_KEY");
+  const updates: ClientUpdates = updatesByClient.get(closed) ?? { keys: new Map(), waitingBytes: 0 };
+  updatesByClient.set(closed, updates);
+  if (updates.waitingBytes >= Math.min(queueBytes, WAITING_BYTES_MAX)) return rejectionOf(updates, clock);
+
   const what = (): string => `the ${format.name} of ${quoted(key)}`;
   using context = new ClientCallContext(client, { signal, timeoutMs, what });
   if (context.ended !== undefined) return await rejectYielding(clock, context.ended);
-
-  const updates: ClientUpdates = updatesByClient.get(closed) ?? { keys: new Map(), waitingBytes: 0 };
-  updatesByClient.set(closed, updates);
-  if (updates.waitingBytes >= Math.min(queueBytes, WAITING_BYTES_MAX)) {
-    const message = "quorate: too many calls of increment and rateLimit are waiting in this client. Retry later";
-    return await rejectYielding(clock, new StoreError("TOO_MANY_REQUESTS", { message }));
-  }
   const name = `${format.name} ${toByteString(prefix)}${toByteString(key)}`;
   const ofKey =
     (updates.keys.get(name) as KeyUpdates<S> | undefined) ??
@@ -89,6 +87,22 @@ export async function update<S, R>(
     updates.waitingBytes -= bytes;
     ofKey.remove(call);
   }
+}
+
+/**
+ * The calls above the budget share one error, because an error for each would exhaust the heap in a flood. They get it
+ * after the event loop has run, so a caller that retries in a loop does not starve the waiting calls.
+ */
+function rejectionOf(updates: ClientUpdates, clock: Clock): Promise<never> {
+  updates.rejection ??= new Promise((_, reject) => {
+    const message = "quorate: too many calls of increment and rateLimit are waiting in this client. Retry later";
+    const error = new StoreError("TOO_MANY_REQUESTS", { message });
+    clock.defer(() => {
+      updates.rejection = undefined;
+      reject(error);
+    });
+  });
+  return updates.rejection;
 }
 
 /** The calls of one client for one key. */

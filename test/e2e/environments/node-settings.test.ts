@@ -35,6 +35,17 @@ test("our threads run no preload except Yarn's, and no flag breaks them", async 
   expect(readFileSync(join(dir, "runs"), "utf8")).toBe(`.pnp.cjs variable.cjs flag.cjs ${".pnp.cjs ".repeat(3)}`);
 });
 
+test("a flood of increment and rateLimit gets errors, and fits into a heap of 256 MiB", async () => {
+  const source = `import { increment, Node, rateLimit } from ${PACKAGE};
+    await using node = await Node.open();
+    const [client, timeoutMs] = [node.client(), 100_000];
+    const call = (i) =>
+      i % 2 ? increment(client, "n" + i, { timeoutMs }) : rateLimit(client, "n" + i, { limit: 1, windowMs: 60_000, timeoutMs });
+    const results = await Promise.allSettled(Array.from({ length: 60_000 }, (_, i) => call(i)));
+    console.log(...new Set(results.map(({ reason }) => reason?.code ?? "done")));`;
+  expect(await script(source, ["--max-old-space-size=256"])).toBe("done TOO_MANY_REQUESTS\n");
+});
+
 test("a client keeps its option tls if the application forces its own agent on each request", async () => {
   const dir = join(temporaryDir(), "certs");
   expect((await quorate(["certs", "init", dir, "--hosts", "127.0.0.1"])).code).toBe(0);

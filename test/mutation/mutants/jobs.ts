@@ -104,18 +104,24 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   underFaults("denial-writes", "a denial writes its window", {
     in: "rateLimit",
     find: "{ result: { allowed: false,",
-    replace: "{ state: window, result: { allowed: false,",
+    replace: "{ state: withCost(stored, 0, windowMs, now), result: { allowed: false,",
   }),
   underFaults("limit-exceeded", "a window allows one call too many", {
     in: "rateLimit",
     find: "cost > left",
-    replace: "window.used > limit",
+    replace: "(window?.used ?? 0) > limit",
   }),
   counter(
     "lease-per-write",
     "each write of a window grants a lease",
-    { in: "WINDOW", find: "ttl, ignoreLease: ttl === undefined", replace: "ttl: ttl ?? 61" },
+    { in: "WINDOWS", find: "ttl, ignoreLease: ttl === undefined", replace: "ttl: ttl ?? 61" },
     "one lease for a window",
+  ),
+  counter(
+    "short-lease",
+    "the lease of a short window ends a long one",
+    { in: "withCost", find: "isCovered ?", replace: "open !== undefined ?" },
+    "two limits on a key",
   ),
   underFaults("no-deduplication", "an id does not deduplicate", {
     in: "Queue.#prepare",
@@ -529,8 +535,8 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     replace: "false ?",
   }),
   underFaults("window-early", "each call opens a new window", {
-    in: "rateLimit",
-    find: "now < stored.until",
+    in: "openWindow",
+    find: "now < until",
     replace: "false",
   }),
   underFaults("weight-is-one", "a holder takes one permit, whatever its weight", {

@@ -37,7 +37,7 @@ describe("initializeOnce", () => {
         throw oops;
       }),
     ).rejects.toBe(oops);
-    expect(await initializeOnce(client, "setup", () => {})).toBe(true);
+    expect(await initializeOnce(client, "setup", () => client.put("config", "1"))).toBe(true);
   });
 
   test.each(["signal", "close"])("records nothing if the function returns for its aborted signal: %s", async (how) => {
