@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
-import { gzipSync } from "node:zlib";
+import { build } from "esbuild";
 import type { Page } from "playwright-core";
 import { describe, expect, onTestFailed, onTestFinished, test } from "vitest";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
@@ -15,14 +15,13 @@ import { openNode } from "../../support/node.ts";
 import { binaryOf } from "../../support/registry.ts";
 
 const FILE = join(built(), "client.mjs");
-/**
- * Catches a library or a part of the server that is imported by mistake. It leaves room for ordinary changes. Raise it
- * rather than build smaller, slower code for browsers, because `quorate/client` runs the same code on Node.js.
- */
-const GZIP_MAX = 80_000;
+/** Minified bytes, because the gzipped size changes with the names that the minifier picks. That is 44 kB. */
+const CONNECT_BYTES_MAX = 125_699;
 
-test("the bundle is at most 80 kB gzipped", () => {
-  expect(gzipSync(readFileSync(FILE), { level: 9 }).length).toBeLessThanOrEqual(GZIP_MAX);
+test("a page that imports only connect does not grow with the features", async () => {
+  const stdin = { contents: 'export { connect } from "./client.mjs";', resolveDir: built() };
+  const { outputFiles } = await build({ stdin, bundle: true, minify: true, format: "esm", write: false });
+  expect(outputFiles[0]!.contents.length).toBeLessThanOrEqual(CONNECT_BYTES_MAX);
 });
 
 /** All names that a file exports, those of types too. */
