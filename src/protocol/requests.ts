@@ -198,6 +198,8 @@ interface AuthRequests {
   authStatus: object;
   /** Requests a token, which identifies the user in later requests. */
   authenticate: { name: string; password: string };
+  /** Only between members: exchanges the keys that sign tokens if there is no cluster secret. A client is rejected. */
+  tokenKeys: { keys: readonly string[] };
   userAdd: { name: string; password: string; options?: UserOptions | undefined };
   userGet: { name: string };
   userList: object;

@@ -126,6 +126,7 @@ interface Results {
     /** The store's revision. The change applies to every write after this revision. */
     revision: Revision;
   };
+  tokenKeys: { keys: readonly string[] };
   authStatus: {
     enabled: boolean;
     /** Incremented by each change to users and roles. */

@@ -22,7 +22,7 @@ export interface AuthSettings {
   readonly isEnabled: boolean;
   /** etcd's auth revision. */
   readonly revision: number;
-  /** Signs tokens. Empty until authentication is first enabled. */
+  /** Signs tokens, but only together with a secret that no snapshot has. Empty until authentication is first enabled. */
   readonly signingKey: Uint8Array;
 }
 

@@ -13,7 +13,8 @@ import { ANONYMOUS, type Bearer, type Identity, INVALID_AUTH_TOKEN } from "../..
 import type { Request } from "../../protocol/requests.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { User } from "../../state-machine/auth-records.ts";
-import { readToken, signToken, type TokenClaims } from "./tokens.ts";
+import type { TokenKeys } from "./token-keys.ts";
+import { isWellFormed, readToken, type Signer, signToken, type TokenClaims } from "./tokens.ts";
 
 export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly raftHost: RaftHost;
@@ -23,6 +24,8 @@ export interface AuthenticatorOptions extends Pick<World, "hmac" | "readJwt"> {
   readonly authTokenTtlMs?: number | undefined;
   /** The cluster secret. */
   readonly secret?: string | undefined;
+  /** Used only without a cluster secret. */
+  readonly tokenKeys: TokenKeys;
 }
 
 /**
@@ -105,15 +108,24 @@ export class Authenticator {
     }
   }
 
-  /** Like `RaftHost.linearizable`, but unauthenticated callers get only a small share of the pending reads. */
-  async linearizableForUnauthenticated(deadline: number): Promise<void> {
+  /**
+   * Like `RaftHost.linearizable`, but unauthenticated callers get only a small share of the pending reads. If no known key
+   * has signed the token of `identity`, this also fetches the keys of the peers.
+   */
+  async linearizableForUnauthenticated(deadline: number, identity: Identity = ANONYMOUS): Promise<void> {
     if (this.#unauthenticatedReads >= UNAUTHENTICATED_READS_MAX) throw new StoreError("TOO_MANY_REQUESTS");
     this.#unauthenticatedReads += 1;
     try {
       await this.#options.raftHost.linearizable(deadline);
+      if (this.#mayLackKeyOf(identity)) await this.#options.tokenKeys.fetch();
     } finally {
       this.#unauthenticatedReads -= 1;
     }
+  }
+
+  #mayLackKeyOf(identity: Identity): boolean {
+    if (this.#options.secret !== undefined || typeof identity === "number" || "name" in identity) return false;
+    return isWellFormed(identity.token) && this.#readToken(identity.token) === undefined;
   }
 
   nameOf(identity: Identity): string | undefined {
@@ -155,11 +167,19 @@ export class Authenticator {
     this.#signingKey = signingKey;
     let login = this.#tokens.get(token);
     if (login === undefined) {
-      login = readToken(token, this.#signer) ?? this.#readJwt(bearer);
+      login = this.#readToken(token) ?? this.#readJwt(bearer);
       if (login !== undefined) this.#tokens.set(token, login);
     }
     // A token that comes too early stays in the cache. Otherwise each request would verify its signature again.
     return login !== undefined && "name" in login && login.startsAt > this.#options.clock.wallNow() ? undefined : login;
+  }
+
+  #readToken(token: string): TokenClaims | undefined {
+    for (const secret of this.#secrets) {
+      const claims = readToken(token, this.#signer(secret));
+      if (claims !== undefined) return claims;
+    }
+    return undefined;
   }
 
   /** A token without an expiry is rejected, because it could never be revoked. */
@@ -207,13 +227,14 @@ export class Authenticator {
     const user = raftHost.machine.users.user(name);
     if (user !== undefined && user.hash === undefined) throw authFailed(NO_PASSWORD);
     if (!(await this.#verifyPassword(user, password)) || user === undefined) throw authFailed();
-    // The user may have changed while the password was hashed.
+    if (this.#options.secret === undefined) await this.#options.tokenKeys.generateIfNone();
+    // The user may have changed in the meantime.
     const { users } = raftHost.machine;
     const now = users.userByNumber(user.number);
     if (!users.isEnabled || now?.passwordNumber !== user.passwordNumber) throw authFailed();
     const { authTokenTtlMs = Infinity, clock } = this.#options;
     const expiresAt = Math.min(NEVER, Math.ceil(clock.wallNow() + authTokenTtlMs));
-    return signToken({ ...user, expiresAt }, this.#signer);
+    return signToken({ ...user, expiresAt }, this.#signer(this.#secrets[0]!));
   }
 
   async #verifyPassword(user: User | undefined, password: string): Promise<boolean> {
@@ -241,8 +262,13 @@ export class Authenticator {
     return true;
   }
 
-  get #signer(): Parameters<typeof signToken>[1] {
-    const { hmac, raftHost, secret } = this.#options;
+  get #secrets(): readonly string[] {
+    const { secret, tokenKeys } = this.#options;
+    return secret === undefined ? tokenKeys.all : [secret];
+  }
+
+  #signer(secret: string): Signer {
+    const { hmac, raftHost } = this.#options;
     const { users, clusterId, generation } = raftHost.machine;
     return { hmac, signingKey: users.signingKey, secret, clusterId, recoveryRevision: generation.recoveryRevision };
   }

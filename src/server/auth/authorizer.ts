@@ -42,7 +42,7 @@ export class Authorizer {
     if (ruleOf(request, "allowedOnLearner")) throw denial;
     if (denial.code !== "UNAUTHENTICATED") await this.#raftHost.linearizable(deadline);
     else {
-      await this.#authenticator.linearizableForUnauthenticated(deadline).catch(() => {
+      await this.#authenticator.linearizableForUnauthenticated(deadline, identity).catch(() => {
         // The error of the read may name members, which an unauthenticated caller must not learn.
         throw denial;
       });

@@ -3,7 +3,7 @@
  * just joined.
  *
  * A token contains the user number and the password number. It becomes invalid when it expires, when the user is
- * deleted, when the password is changed, when authentication is enabled again, or when the cluster secret changes.
+ * deleted, when the password is changed, when authentication is enabled again, or when `Signer.secret` changes.
  */
 import { encodeUtf8, toHex } from "../../base/bytes.ts";
 import type { ClusterId } from "../../base/ids.ts";
@@ -24,10 +24,14 @@ export function signToken({ number, passwordNumber, expiresAt }: TokenClaims, by
   return `${content}.${signatureOf(content, by)}`;
 }
 
+const TOKEN = /^((\d{1,16})\.(\d{1,16})\.(\d{1,16}))\.([0-9a-f]{64})$/;
+
+/** Whether `signToken` may have made the token. A JSON Web Token has another form. */
+export const isWellFormed = (token: string): boolean => TOKEN.test(token);
+
 /** Undefined if the token is malformed, or was signed with another key or for another cluster. */
 export function readToken(token: string, by: Signer): TokenClaims | undefined {
-  const [, content = "", number, passwordNumber, expiresAt, signature = ""] =
-    /^((\d{1,16})\.(\d{1,16})\.(\d{1,16}))\.([0-9a-f]{64})$/.exec(token) ?? [];
+  const [, content = "", number, passwordNumber, expiresAt, signature = ""] = TOKEN.exec(token) ?? [];
   if (signature === "" || !timingSafeEqual(signature, signatureOf(content, by))) return undefined;
   return { number: Number(number), passwordNumber: Number(passwordNumber), expiresAt: Number(expiresAt) };
 }
@@ -35,8 +39,8 @@ export function readToken(token: string, by: Signer): TokenClaims | undefined {
 export interface Signer {
   readonly hmac: Hmac;
   readonly signingKey: Uint8Array;
-  /** Each backup has `signingKey`, and none has the cluster secret. So with a secret, a reader of backups cannot sign. */
-  readonly secret?: string | undefined;
+  /** The cluster secret, or else a token key. Each backup has `signingKey`, and none has this. So its reader cannot sign. */
+  readonly secret: string;
   /** A restored cluster has a new id, so it rejects the tokens of the old cluster. */
   readonly clusterId: ClusterId;
   /** A recovery rejects older tokens too, because it may lose a user, and give its number to a new one. */
@@ -45,8 +49,7 @@ export interface Signer {
 
 function signatureOf(content: string, { hmac, signingKey, secret, clusterId, recoveryRevision }: Signer): string {
   // The prefix keeps this use of the secret apart from the proofs of a handshake.
-  const key =
-    secret === undefined ? signingKey : hmac(encodeUtf8(secret), encodeUtf8(`quorate token key ${toHex(signingKey)}`));
+  const key = hmac(encodeUtf8(secret), encodeUtf8(`quorate token key ${toHex(signingKey)}`));
   const issuer = recoveryRevision ? `${clusterId}/${recoveryRevision}` : clusterId;
   return toHex(hmac(key, encodeUtf8(`${issuer}.${content}`)));
 }

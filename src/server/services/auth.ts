@@ -49,6 +49,8 @@ export function userHandlers(options: UsersOptions): Pick<Handlers, AuthRequest[
     },
     authenticate: async ({ name, password }, { deadline }) =>
       responder.respond({ kind: "authenticate", token: await authenticator.login(name, password, deadline) }),
+    // Not even root gets the keys: they would let it sign tokens after it has lost its role.
+    tokenKeys: () => Promise.reject(malformedRequest("only members exchange token keys")),
     authEnable: (_, call) => change({ kind: "authEnable", signingKey: random.bytes(32) }, call),
     authDisable: (_, call) => change({ kind: "authDisable" }, call),
 

@@ -62,7 +62,7 @@ export class WatchPermissions {
     this.#waiting = [];
     (authenticator.isAuthenticated(this.#identity)
       ? raftHost.linearizable(deadline)
-      : authenticator.linearizableForUnauthenticated(deadline)
+      : authenticator.linearizableForUnauthenticated(deadline, this.#identity)
     )
       // The read may be rejected immediately. Without yielding, the queued requests of all streams would run in one
       // event loop iteration.

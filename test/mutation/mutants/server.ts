@@ -83,8 +83,8 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   {
     id: "token-key-without-secret",
     what: "the stored key alone signs tokens, so a reader of backups is root",
-    edits: [{ in: "signatureOf", find: "secret === undefined", replace: "true" }],
-    probe: { kind: "rule", file: "test/unit/server/tokens.test.ts", name: "is not enough with a cluster secret" },
+    edits: [{ in: "signatureOf", find: "hmac(key,", replace: "hmac(signingKey," }],
+    probe: { kind: "rule", file: "test/unit/server/tokens.test.ts", name: "no snapshot has what signs a token" },
   },
   {
     id: "kept-put-of-another-revision",
