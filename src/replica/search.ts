@@ -178,7 +178,9 @@ export function targetCall(facts: ReplicaFacts): { readonly lists: boolean; read
   if (!hasPlan(facts)) return { lists: true, intervalMs: SEARCH_INTERVAL_MS };
   // Followers need not read the target. If the leader finds that it is superseded, it sends no more plans, and they
   // begin to read.
-  return isLeader(facts) ? { lists: false, intervalMs: LEADER_POLL_MS } : undefined;
+  if (!isLeader(facts)) return undefined;
+  // A leader answers no request in the target until it has read the marker once.
+  return { lists: false, intervalMs: facts.target?.value === undefined ? SEARCH_INTERVAL_MS : LEADER_POLL_MS };
 }
 
 /** The arguments of `startupStep`, for a replica that knows no cluster. */

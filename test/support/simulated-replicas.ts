@@ -44,6 +44,8 @@ export class SimulatedReplicas {
   readonly failures: string[] = [];
   /** The hosts that cannot reach the backup target. That is the world's, unless the option `backup` has one. */
   readonly withoutTarget = new Set<string>();
+  /** Decides for each call of the world's target whether it fails. */
+  failsCall: () => boolean = () => false;
   /** The hosts on which another process shares the directory, and still needs the cluster. */
   readonly wanted = new Set<string>();
   /** As in a Deployment: discovery returns the running replicas. Without `backup`, the first replica gets the bootstrap command. */
@@ -120,7 +122,7 @@ export class SimulatedReplicas {
   }
 
   #targetOf(host: string, clock: Clock): BackupTarget {
-    const target = this.world.backupTarget.through(clock, () => this.withoutTarget.has(host));
+    const target = this.world.backupTarget.through(clock, () => this.withoutTarget.has(host) || this.failsCall());
     return {
       ...target,
       put: (name, source, signal) => {

@@ -33,6 +33,14 @@ export const SECOND_READ_MS: number = LEADER_POLL_MS;
  */
 export const FRESH_MS: number = LEADER_POLL_MS + POLL_DELAY_MS;
 
+/**
+ * The pause before the next attempt of a call that has failed for this long. A leader may have only five seconds to
+ * answer, so the first pauses are short. The later ones spare a target that is down.
+ */
+export function retryPauseMs(failedMs: number): number {
+  return failedMs < LEADER_WAIT_MS ? 250 : 1_000;
+}
+
 export interface TargetRequest {
   /** Identifies the request. The sender draws it at random. */
   readonly id: string;
