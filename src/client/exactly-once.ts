@@ -7,12 +7,18 @@
  * A registration has a window of 1,024 sequence numbers, starting at the lowest number still in flight. So one slow
  * call can fill a registration's window. The client then uses another registration.
  */
+import type { Clock } from "../platform/clock.ts";
 import type { OperationId } from "../protocol/channel.ts";
 
 /** The cluster's limit on the window of one registration (state-machine/client-sessions.ts). */
 const INFLIGHT_MAX = 1_024;
 /** This many registrations provide a sequence number for each of the 65,536 calls that a channel accepts at a time. */
 const REGISTRATIONS_MAX = 64;
+/**
+ * The cluster expires a client session after ten idle minutes. The client gives it up before that. Otherwise writes with
+ * another registration would overtake the rejected ones.
+ */
+const IDLE_MS = 480_000;
 
 /** One write, across all its attempts. */
 export interface ClientOperation extends OperationId {
@@ -21,20 +27,24 @@ export interface ClientOperation extends OperationId {
 
 export class Registration {
   readonly clientId: number;
-  /** Whether the cluster has expired this client session. */
+  /** Whether the cluster has expired this client session, or soon will. */
   isExpired = false;
+  #usedAt: number;
   #next = 1;
   #lowest = 1;
   /** A ring buffer: 1 if the call with this sequence number (modulo `INFLIGHT_MAX`) has completed. */
   readonly #completed = new Uint8Array(INFLIGHT_MAX);
 
-  constructor(clientId: number) {
+  constructor(clientId: number, now: number) {
     this.clientId = clientId;
+    this.#usedAt = now;
   }
 
   /** Allocates the next sequence number. Returns undefined if the window is full or the registration has expired. */
-  take(): ClientOperation | undefined {
+  take(now: number): ClientOperation | undefined {
+    if (now - this.#usedAt >= IDLE_MS) this.isExpired = true;
     if (this.isExpired || this.#next - this.#lowest >= INFLIGHT_MAX) return undefined;
+    this.#usedAt = now;
     const { clientId } = this;
     return { clientId, sequence: this.#next++, lowestUnacknowledged: this.#lowest, registration: this };
   }
@@ -55,14 +65,20 @@ export class Registrations {
   /** Writes take their sequence numbers from the first registration. */
   #all: Registration[] = [];
   #pending: Promise<void> | undefined;
+  readonly #clock: Clock;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
 
   /** Allocates a sequence number for a write. Returns undefined if no registration has capacity. */
   take(): ClientOperation | undefined {
-    const taken = this.#all[0]?.take();
+    const now = this.#clock.now();
+    const taken = this.#all[0]?.take(now);
     if (taken !== undefined) return taken;
     this.#all = this.#all.filter(({ isExpired }) => !isExpired);
     for (const one of this.#all) {
-      const operation = one.take();
+      const operation = one.take(now);
       if (operation === undefined) continue;
       this.#all = [one, ...this.#all.filter((each) => each !== one)];
       return operation;
@@ -80,7 +96,7 @@ export class Registrations {
     this.#pending ??= register()
       .then((clientId) => {
         if (clientId === 0) this.areUnsupported = true;
-        else this.#all.unshift(new Registration(clientId));
+        else this.#all.unshift(new Registration(clientId, this.#clock.now()));
       })
       .finally(() => {
         this.#pending = undefined;

@@ -65,6 +65,15 @@ export function shouldFailOver(error: unknown): boolean {
   return MEMBER_FAILURES.has(error.code) || WRONG_MEMBER.has(error.code) || TRANSIENT.has(error.code);
 }
 
+/**
+ * Whether later writes wait for the retry of a write that has failed with this error. These errors hit all writes in
+ * flight, and a healthy cluster causes them too: a client reconnects when its auth token expires. After other errors, the
+ * retry may take long, and must not hold up writes that could succeed.
+ */
+export function keepsOrder(error: unknown): boolean {
+  return StoreError.is(error, "CONNECTION_LOST") || StoreError.is(error, "CLIENT_SESSION_EXPIRED");
+}
+
 /** Whether a member that has no leader would fail the request with this error. */
 export function mayLackLeader(request: Request, error: unknown): boolean {
   if (!StoreError.is(error) || error.code === "LEADER_CHANGED") return false;
@@ -130,7 +139,7 @@ export function nextStep(
 ): "retry" | "retryAsNew" | "fail" {
   if (!StoreError.is(error) || isFinal(error)) return "fail";
   if (error.code === "CLIENT_SESSION_EXPIRED") return wasUnknown ? "fail" : "retryAsNew";
-  // A member also drops the response of a branch that has only read. Its result may be too large to be cached.
+  // A member of 0.2.0 also drops the response of a branch that has only read. Its result may be too large to be cached.
   if (isBacklogged(error) && !wasUnknown) return "retryAsNew";
   return isRetryable(error, rejections, members) ? "retry" : "fail";
 }

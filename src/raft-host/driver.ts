@@ -64,7 +64,7 @@ export interface DriverOptions {
   readonly proposals: Proposals;
   readonly reads: Reads;
   /** Absent if this member does not listen for other members. */
-  readonly mesh: Pick<PeerMesh, "send" | "flush" | "trafficOf"> | undefined;
+  readonly mesh: Pick<PeerMesh, "send" | "bulkCapacity" | "flush" | "trafficOf"> | undefined;
   readonly tickMs: number;
   readonly electionTicks: number;
   readonly electionTimeoutMs: number;
@@ -337,7 +337,7 @@ export class Driver {
 
   #proposeBatch(): void {
     if (this.#outbox.length === 0) return;
-    const { raft, proposals } = this.#options;
+    const { raft, proposals, mesh } = this.#options;
     const outbox = this.#outbox;
     this.#outbox = [];
     const isLeader = this.soft.role === "leader";
@@ -358,10 +358,19 @@ export class Driver {
       group = [];
       bytes = 0;
     };
-    for (const proposal of outbox) {
+    // Backpressure: a follower forwards only what its connection takes. Later proposals would overtake a rejected message.
+    const { leader } = this.soft;
+    let capacity = isLeader || leader === undefined ? Infinity : (mesh?.bulkCapacity(leader) ?? Infinity);
+    for (let i = 0; i < outbox.length; i++) {
+      const proposal = outbox[i]!;
       // The deadline of this command has passed. Its caller got the outcome "rejected", so do not propose it.
       if (!proposals.isPending(proposal.envelope)) continue;
+      if (capacity <= 0) {
+        this.#outbox = outbox.slice(i);
+        break;
+      }
       const { change, data, envelope, onlyInTerm } = proposal;
+      capacity -= data.length;
       if (onlyInTerm !== undefined && (own?.role !== "leader" || own.term !== onlyInTerm)) {
         proposals.rejectWrongTerm(proposal);
         continue;
@@ -552,7 +561,7 @@ export class Driver {
   }
 
   #retryParked(): void {
-    for (const proposal of this.#options.proposals.takeParked()) this.#outbox.push(proposal);
+    this.#outbox = [...this.#options.proposals.takeParked(), ...this.#outbox];
     if (this.#outbox.length > 0) this.wake();
   }
 

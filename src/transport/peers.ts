@@ -346,6 +346,15 @@ export class PeerMesh {
     return true;
   }
 
+  /**
+   * How many bytes of bulk messages the caller can queue without a rejection. Half of the limit is left for their framing,
+   * and for other messages. Infinity if the peer is not connected, because waiting for room would not help.
+   */
+  bulkCapacity(to: MemberId): number {
+    const link = this.#peers.get(to)?.link;
+    return link === undefined ? Infinity : BULK_BYTES_MAX / 2 - link.queuedBytes - link.connection.bufferedBytes;
+  }
+
   /** Sends the queued messages, control messages first. */
   flush(): void {
     if (this.#waiting.length === 0) return;

@@ -34,8 +34,8 @@ export interface SessionOptions {
   /** The maximum bytes of the requests in flight per connection. Default 64 MiB. */
   readonly maxCallBytes?: number | undefined;
   /**
-   * Backpressure: if this many bytes are waiting for the client to read them, further requests are rejected. Default 16
-   * MiB.
+   * Backpressure: if this many bytes are waiting for the client to read them, further requests are rejected, except
+   * writes. Default 16 MiB.
    */
   readonly rejectBacklogBytes?: number | undefined;
   /**

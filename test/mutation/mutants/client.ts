@@ -112,6 +112,12 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/client/exactly-once.test.ts", name: "after a dropped response" },
   },
   {
+    id: "x-overtakes-at-switch",
+    what: "a write to the leader overtakes those that are in flight on a follower",
+    edits: [{ in: "WriteOrder.trySend", find: "inFlight.count > 0", replace: "false" }],
+    probe: { kind: "rule", file: "test/unit/client/write-order.test.ts", name: "after a switch to the leader" },
+  },
+  {
     id: "x-refused-for-good",
     what: "a call is reported as rejected because of its last attempt, though an earlier one is applied",
     edits: [{ in: "finalError", find: "!wasUnknown", replace: "true" }],

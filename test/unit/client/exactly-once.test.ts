@@ -11,6 +11,7 @@ import { ruleOf } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import { INFLIGHT_WRITES_MAX } from "../../../src/state-machine/client-sessions.ts";
 import { COMMAND_ERRORS } from "../../../src/state-machine/state-machine.ts";
+import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { inProcessClient } from "../../support/in-process-client.ts";
 import { testSeed } from "../../support/seed.ts";
 import { type Member, NOTHING, PUT, responseOf, Script } from "./scripted.ts";
@@ -387,12 +388,12 @@ describe("registrations", () => {
   test(`sequence numbers are unique, and the lowest never passes a pending call (seed ${seed})`, async () => {
     await fc.assert(
       fc.property(fc.array(fc.oneof(fc.constant("take" as const), fc.nat(2_000)), { maxLength: 3_000 }), (moves) => {
-        const registration = new Registration(5);
+        const registration = new Registration(5, 0);
         const open: ClientOperation[] = [];
         let taken = 0;
         for (const move of moves) {
           if (move === "take") {
-            const operation = registration.take();
+            const operation = registration.take(0);
             if (operation === undefined) {
               expect(open.length).toBeGreaterThan(0);
               continue;
@@ -411,7 +412,7 @@ describe("registrations", () => {
   });
 
   test("their number is bounded", async () => {
-    const registrations = new Registrations();
+    const registrations = new Registrations(new SimulatedWorld({ seed }).clock);
     let ids = 0;
     while (registrations.hasCapacity) await registrations.add(async () => ++ids);
     for (let i = 0; i < ids * INFLIGHT_WRITES_MAX; i++) expect(registrations.take()).toBeDefined();

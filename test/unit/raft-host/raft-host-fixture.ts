@@ -140,6 +140,7 @@ export class RaftHostFixture {
         electionTimeoutMs: ELECTION_MS,
         groupBytes: FLUSH_BYTES,
         mesh: {
+          bulkCapacity: () => Infinity,
           trafficOf: () => undefined,
           send: (to, message) => {
             decodeFrame(encodeFrame([message]), (bytes) => this.sent.push({ to, message: decodeMessage(bytes) }));

@@ -431,9 +431,10 @@ describe("bounds", () => {
     const raw = await greeted(rig);
     const other = await greeted(rig);
     rig.world.network.cut("server", "client");
+    const get = encodeRequest({ kind: "range", key: KV.key }).slice();
     let most = 0;
     for (let i = 0; i < 40 && rig.listener.connections === 2; i++) {
-      raw.send(call(i));
+      raw.send(call(i, get));
       await rig.quiet();
       most = Math.max(
         most,
@@ -444,7 +445,7 @@ describe("bounds", () => {
     expect(handled).toBe(5);
     expect(most).toBeLessThan(70_000);
     for (let i = 0; i < 20_000 && rig.listener.connections === 2; i += 500) {
-      raw.send(...Array.from({ length: 500 }, (_, at) => call(i + at)));
+      raw.send(...Array.from({ length: 500 }, (_, at) => call(i + at, get)));
       await rig.quiet();
     }
     expect(rig.listener.connections).toBe(1);
@@ -474,6 +475,26 @@ describe("bounds", () => {
     for (const { resolve } of rig.held) resolve(written);
     await rig.until(() => rig.listener.connections === 0);
     expect(rig.sentByServer.reduce((sum, frame) => sum + frame.length, 0)).toBeLessThan(130_000);
+  });
+
+  test("under a backlog, a write gets no error that its client would retry", async () => {
+    const kvs = [{ ...KV, value: new Uint8Array(20_000) }];
+    const range = { kind: "range", revision: revision(5), kvs, more: false, count: 1 } as const;
+    const failed = responseOf({ kind: "txn", revision: revision(5), succeeded: false, results: [range] });
+    const rig = await Rig.open({ rejectBacklogBytes: 30_000, maxBacklogBytes: 140_000, handle: async () => failed });
+    const raw = await greeted(rig);
+    rig.world.network.cut("server", "client");
+    const failure = [{ kind: "range", key: KV.key }] as const;
+    for (let i = 0; i < 6; i++) {
+      raw.send(call(i, encodeRequest({ kind: "txn", compare: [], success: [put("a")], failure })));
+      await rig.quiet();
+    }
+    rig.world.network.heal("server", "client");
+    await rig.until(() => raw.messages.length === 6);
+    // Only a result that has changed nothing is dropped, and only from half of the limit on.
+    const errors = raw.messages.map((message) => readResponse(message).error);
+    expect(errors.slice(0, 4)).toEqual([undefined, undefined, undefined, undefined]);
+    for (const error of errors.slice(4)) expect([error?.code, error?.details]).toEqual(["TOO_MANY_REQUESTS", {}]);
   });
 
   test("an oversized frame closes the connection before it is decoded", async () => {
