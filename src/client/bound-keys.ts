@@ -16,7 +16,7 @@ const OWN_PREFIX: unique symbol = Symbol.for("quorate.fence");
 /** The key has the mark, so that a copy of the condition is bound too. */
 type BoundKey = Uint8Array & { readonly [OWN_PREFIX]?: Uint8Array };
 
-/** Binds the key of a condition or of a put to the namespace `prefix`. */
+/** Binds the key of a condition, or of an operation on one key, to the namespace `prefix`. */
 export function boundTo<P extends { readonly key: Uint8Array }>(prefix: Uint8Array, part: P): P {
   const key = Object.defineProperty(new Uint8Array(part.key), OWN_PREFIX, { value: prefix });
   return { ...part, key };
@@ -26,10 +26,8 @@ export function boundTo<P extends { readonly key: Uint8Array }>(prefix: Uint8Arr
 export function resolveKeys(prefix: Uint8Array, txn: TxnRequest, depth = 0): TxnRequest {
   // The encoder rejects this transaction. Its depth must not overflow the stack before that.
   if (depth > TXN_DEPTH_MAX) return txn;
-  const resolveOp = (op: RequestOp): RequestOp => {
-    if (op.kind === "put") return resolveKey(prefix, op);
-    return op.kind === "txn" ? resolveKeys(prefix, op, depth + 1) : op;
-  };
+  const resolveOp = (op: RequestOp): RequestOp =>
+    op.kind === "txn" ? resolveKeys(prefix, op, depth + 1) : resolveKey(prefix, op);
   return {
     ...txn,
     compare: txn.compare.map((condition) => resolveKey(prefix, condition)),

@@ -46,7 +46,6 @@ export function checkQueueHistory(history: readonly Change[][], wasFull: boolean
       };
       const indexKeys = INDEXES.flatMap((index) => below(`q/${index}/`)).filter(([key]) => key.endsWith(`/${id}`));
       require(indexKeys.length === Number(keys.has(`q/data/${id}`)), "a job has its data, and one index key");
-      if (folder === "data") require(!isPut || kv.version === 1, "an id deduplicates");
       if (!isPut || !INDEXES.includes(folder)) continue;
       const [state, last] = [kv.json<JobState>(), lastStates.get(id)];
       lastStates.set(id, state);

@@ -181,7 +181,7 @@ export class Service {
     for (const deadline = clock.now() + DRAIN_MS; ; await sleep(clock, 200)) {
       expect(this.#problems).toEqual([]);
       const { failed: _, ...left } = await new Queue(operator, "q").counts(PATIENT);
-      if (left.ready + left.delayed + left.running === 0) return;
+      if (left.ready + left.delayed + left.held + left.running === 0) return;
       if (clock.now() > deadline) expect.fail(`jobs are left: ${JSON.stringify(left)}`);
     }
   }

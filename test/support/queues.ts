@@ -1,4 +1,5 @@
 /** Processes that use queues and counters, on virtual time. */
+import { expect } from "vitest";
 import { onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
@@ -13,6 +14,9 @@ import { Stage } from "./lock-member.ts";
 
 /** Stands between a client and the network. It may delay an attempt, or lose its response. */
 type Fault = (request: Request, send: () => Promise<Response>) => Promise<Response> | undefined;
+
+/** The counts of an empty queue. */
+export const NONE = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: expect.any(Number) };
 
 export const lostResponse = (): StoreError => new StoreError("CONNECTION_LOST", { outcome: "unknown" });
 export const untilAborted = ({ signal }: Job): Promise<void> => new Promise((resolve) => onceAborted(signal, resolve));

@@ -1,5 +1,5 @@
 /** `quorate queue`: shows a job queue, and retries or removes its failed jobs. */
-import type { FailedJob } from "../../concurrency/queue/failed-jobs.ts";
+import type { FailedJob } from "../../concurrency/queue/job.ts";
 import type { Queue } from "../../concurrency/queue/queue.ts";
 import { fail } from "../exit.ts";
 import { type CallLimits, type Globals, type QuorateCommand, withClient } from "../globals.ts";

@@ -1,8 +1,9 @@
 /**
- * A full store rejects claims and leases, so a backlog that has filled it could never drain. Workers then run jobs without
- * a claim, and finish them with deletes alone. Nothing records such a run, so these rules limit the repeats.
+ * A full store rejects claims and leases, so a backlog that has filled it could never drain. Registered workers then run jobs
+ * without a claim, and finish them with deletes alone. Nothing records such a run, so these rules limit the repeats.
  */
 import type { WaitingJob } from "./backlog.ts";
+import type { QueueHost } from "./host.ts";
 import type { RunOutcome } from "./job-run.ts";
 import { rankOf } from "./ranks.ts";
 import { isSuspect } from "./suspects.ts";
@@ -10,20 +11,30 @@ import { isSuspect } from "./suspects.ts";
 /** The ids take memory. If so many jobs fail, the next ones would probably fail too. */
 const UNFINISHED_MAX = 1_024;
 
+export function warnOfFullStore({ client, who }: QueueHost): void {
+  const message =
+    `the store is full, so jobs of ${who} wait: those of groups, and all jobs of a worker that has started or lost its session since. ` +
+    "To make room, delete keys, remove jobs with `quorate queue`, or raise the quota. `quorate doctor` shows what takes the space";
+  client.host.warn(message, "no space", who);
+}
+
 export class UnclaimedRuns {
   /** Each job gets one try, because its attempts cannot be counted. */
   readonly #unfinished = new Set<string>();
   /** True if the jobs need space to commit. Each run would then only repeat an effect in another system. */
   #needSpace = false;
 
-  /** `index` is the worker's place among the `count` registered workers, or -1. */
-  areAllowed(index: number, count: number): boolean {
-    return !this.#needSpace && this.#unfinished.size < UNFINISHED_MAX && (index >= 0 || count === 0);
+  get areAllowed(): boolean {
+    return !this.#needSpace && this.#unfinished.size < UNFINISHED_MAX;
   }
 
-  /** A loss cannot be counted either, so a job that kills its process would do so for ever. */
+  /**
+   * `index` is the worker's place among the `count` registered workers. A loss cannot be counted either, so a job that
+   * kills its process would do so for ever. And the job of a group could not hand over.
+   */
   allows(job: WaitingJob, index: number, count: number): boolean {
-    return !this.#unfinished.has(job.id) && !isSuspect(job) && (count === 0 || rankOf(job, index, count) === 0);
+    const mayRun = !this.#unfinished.has(job.id) && !isSuspect(job) && job.group === undefined;
+    return mayRun && rankOf(job, index, count) === 0;
   }
 
   noteRun(id: string, outcome: RunOutcome, wasClaimed: boolean): void {

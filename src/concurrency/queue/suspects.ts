@@ -4,13 +4,13 @@
  */
 import type { ClientView } from "../../client/namespace.ts";
 import type { Clock } from "../../platform/clock.ts";
-import type { JobState } from "./format.ts";
+import type { JobFields } from "./format.ts";
 
 const SUSPECT_LOSSES = 2;
 /** A suspect holds back the others only for this long, because it may be waiting for one of them. */
 const OTHERS_WAIT_MS = 600_000;
 
-export function isSuspect({ losses }: Pick<JobState, "losses">): boolean {
+export function isSuspect({ losses }: Pick<JobFields, "losses">): boolean {
   return losses >= SUSPECT_LOSSES;
 }
 
@@ -26,7 +26,7 @@ export class RunningSuspects {
     this.#clock = clock;
   }
 
-  allows(job: JobState, worker: Worker): boolean {
+  allows(job: JobFields, worker: Worker): boolean {
     if (!isSuspect(job)) return true;
     for (const { since, waiters } of this.#runs) {
       if (this.#clock.now() - since >= OTHERS_WAIT_MS) continue;

@@ -24,8 +24,8 @@ export function isAssertion(error: unknown): boolean {
 const PROGRAMMING_ERRORS: readonly string[] = ["TypeError", "ReferenceError", "RangeError"];
 
 /**
- * Whether the error or one of its causes is a failed assertion, a programming error, or a wrong request. This is for a
- * shard's function, which may throw any other error to run again later.
+ * Whether the error or one of its causes is a failed assertion, a programming error, or a wrong request. This is for the
+ * function of a shard or a job, which may throw any other error to run again later.
  */
 export function isBug(error: unknown): boolean {
   return errorChainOf(error).some((each) => {

@@ -64,8 +64,8 @@ export interface ProcessOwner {
   onResponse(): void;
   /** An error has reached the top of the process. */
   onUncaught(process: Process, error: unknown): void;
-  /** A function of `withShards` has thrown. */
-  onShardError(process: Process, shard: string, error: unknown): void;
+  /** The function of a shard or of a job has thrown. `task` names the shard or the job. */
+  onTaskError(process: Process, task: string, error: unknown): void;
   /** The application has called `process.exit`. */
   onExit(process: Process, code: number): void;
   /** The process has called a client that belongs to another run. */
@@ -346,7 +346,9 @@ export class Process implements SandboxHost {
     this.#pending.add(() => !client.host.sessions.isEmpty);
     Object.assign(client.host, {
       onAcquired: (lock: AcquiredLock) => this.#acquired(lock),
-      onShardError: (shard: string, error: unknown) => this.isStopped || this.owner.onShardError(this, shard, error),
+      onShardError: (shard: string, error: unknown) =>
+        this.isStopped || this.owner.onTaskError(this, `the shard ${JSON.stringify(shard)}`, error),
+      onJobError: (job: string, error: unknown) => this.isStopped || this.owner.onTaskError(this, job, error),
     });
     return client;
   }

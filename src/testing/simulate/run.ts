@@ -515,9 +515,9 @@ export class Run implements ProcessOwner, HttpOwner {
     else process.hasReturned = true;
   }
 
-  onShardError({ name }: Process, shard: string, error: unknown): void {
+  onTaskError({ name }: Process, task: string, error: unknown): void {
     if (!isBug(error)) return;
-    const what = `throws in the shard ${JSON.stringify(shard)}`;
+    const what = `throws in ${task}`;
     const entry = this.journal.add(name, "process", `${what}: ${messageOf(error).split("\n", 1)[0]}`);
     this.#fail({ check: "program", summary: `${name} ${what}: ${messageOf(error)}`, cause: error, entries: [entry] });
   }

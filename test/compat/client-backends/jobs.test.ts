@@ -7,7 +7,7 @@ import { quorate } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
 import { runService, SCRIPTS, type Strike, strikesWith } from "../../support/job-programs.ts";
 import { abandonLocks, openClient, openNode } from "../../support/node.ts";
-import { failedOf, untilAborted } from "../../support/queues.ts";
+import { failedOf, NONE, untilAborted } from "../../support/queues.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
 import { testSeed } from "../../support/seed.ts";
 import { onEtcd } from "./fault-target.ts";
@@ -55,7 +55,7 @@ test("mirror carries a backlog, a counter and a spent limit to etcd, and each jo
   expect(copied).toMatchObject({ code: 0 });
   const stop = new AbortController();
   const draining = to.work(send, { signal: stop.signal });
-  await expect.poll(() => to.counts()).toEqual({ ready: 0, delayed: 0, running: 0, failed: 1 });
+  await expect.poll(() => to.counts()).toEqual({ ...NONE, failed: 1 });
   await (await failedOf(to))[0]!.retry();
   const sent = async () => (await fresh.get("sent/", { prefix: true })).kvs.map(({ version }) => version);
   await expect.poll(sent).toEqual([1, 1, 1, 1, 1]);

@@ -124,26 +124,26 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "two limits on a key",
   ),
   underFaults("no-deduplication", "an id does not deduplicate", {
-    in: "Queue.#prepare",
-    find: '[boundTo(prefix, compare.version(key, "=", 0))]',
+    in: "AddOp",
+    find: "[isAbsent(putData.key)]",
     replace: "[]",
   }),
   queue(
     "add-namespace",
     "a job lands in the namespace of its transaction, where no worker looks",
-    { in: "resolveKeys", find: 'op.kind === "put"', replace: "false" },
+    { in: "resolveKeys", find: ": resolveKey(prefix, op)", replace: ": op" },
     "another namespace",
   ),
   queue(
     "large-data",
     "data of any size is added",
-    { in: "jsonOfData", find: "bytes.length > DATA_BYTES_MAX", replace: "false" },
+    { in: "Queue.#prepare", find: "value.length > DATA_BYTES_MAX", replace: "false" },
     "invalid or too large",
   ),
   queue(
     "any-version",
     "a worker runs jobs of a later format",
-    { in: "decode", find: "found.version !== VERSION", replace: "false" },
+    { in: "decode", find: "found.version !== VERSION && found.version !== GROUP_VERSION", replace: "false" },
     "a later format",
   ),
   queue(
@@ -254,7 +254,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "claim-not-found",
     "a resent claim does not find the first one",
-    { in: "claim", find: "job === undefined ? []", replace: "true ? []" },
+    { in: "claim", find: "job === undefined", replace: "!succeeded" },
     "is found again",
   ),
   worker(
@@ -265,12 +265,12 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   ),
   underFaults("finish-unfenced", "a worker commits a job that it has lost", {
     in: "finish",
-    find: ".if(isUnchanged(job), ...conditions)",
-    replace: ".if(...conditions)",
+    find: "[isUnchanged(job)]",
+    replace: "[]",
   }),
   underFaults("resent-commit-lost", "a resent commit does not see that it has committed", {
     in: "finish",
-    find: "uncertain !== undefined && worker.kvs.length > 0",
+    find: "uncertain !== undefined && refusal.isRegistered",
     replace: "false",
   }),
   underFaults("orphan-committed", "a resent commit takes a requeued job for committed", {
@@ -326,7 +326,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "retry-overwrites",
     "a retry overwrites a new job with its id",
-    { in: "failedJobOf", find: ', compare.version(dataKey, "=", 0)', replace: "" },
+    { in: "retry", find: "isAbsent(format.dataKey(id)),", replace: "" },
     "until it is retried or removed",
   ),
   queue(
@@ -404,18 +404,18 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   }),
   underFaults("losses-add-up", "losses count although an attempt was between them", {
     in: "JobRun.#retryOrFail",
-    find: ", losses: 0",
-    replace: "",
+    find: "job.attempts + 1, losses: 0",
+    replace: "job.attempts + 1",
   }),
   worker(
     "session-loss-free",
     "a job that outlasts its session costs no loss",
-    { in: "JobRun.#settle", find: "this.#isLost", replace: "false" },
-    "outlasts its session",
+    { in: "JobRun.#settle", find: "!claimant.hasMetOutage", replace: "false" },
+    "blocks its process",
   ),
   underFaults("aborted-return-finishes", "a return after an abort finishes the job", {
-    in: "JobRun.#settle",
-    find: "this.#stopped.aborted",
+    in: "JobRun.#wasInterrupted",
+    find: "this.#maySeeAbort",
     replace: "false",
   }),
   worker(
@@ -448,22 +448,10 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "drain it without repeats",
   ),
   worker(
-    "full-close-ignored",
-    "a worker without a session starts jobs while its client closes",
-    { in: "QueueWorker.#runUnclaimed", find: "client.host.sessions.isClosing", replace: "false" },
-    "without a session waits",
-  ),
-  worker(
     "full-any-rank",
     "each rank runs unclaimed jobs",
     { in: "UnclaimedRuns.allows", find: "rankOf(job, index, count) === 0", replace: "true" },
     "drain it without repeats",
-  ),
-  worker(
-    "full-same-jobs",
-    "workers without ranks run the same jobs",
-    { in: "QueueWorker.#choose", find: "count === 0 ? random : undefined", replace: "undefined" },
-    "with few repeats",
   ),
   worker(
     "full-many-tries",
@@ -496,17 +484,17 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   ),
   underFaults("unclaimed-unfenced", "an unclaimed job commits although another worker has it", {
     in: "finish",
-    find: ".if(isUnchanged(job),",
-    replace: ".if(claimant === undefined ? [] : isUnchanged(job),",
+    find: "[isUnchanged(job)]",
+    replace: "claimant === undefined ? [] : [isUnchanged(job)]",
   }),
   underFaults("claim-expires", "a claim ends with the lease of its worker", {
     in: "claim",
-    find: "runningValue(job))",
-    replace: 'runningValue(job), { lease: BigInt("0x" + worker) })',
+    find: "put(key, runningValue(job))",
+    replace: '{ ...put(key, runningValue(job)), lease: BigInt("0x" + worker) }',
   }),
   underFaults("finish-keeps-data", "a finish leaves the data of its job", {
     in: "finish",
-    find: "op.delete(format.dataKey(job.id)),",
+    find: ", deleteOf(format.dataKey(id))",
     replace: "",
   }),
   underFaults("throw-is-free", "a throw costs no attempt", {
@@ -516,17 +504,17 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   }),
   underFaults("failure-dropped", "a job that fails is dropped", {
     in: "fail",
-    find: "op.delete(dataKey), put)",
-    replace: "op.delete(dataKey))",
+    find: "put(key, failedValue({ ...job, data, error })),",
+    replace: "",
   }),
   underFaults("requeue-unfenced", "a worker requeues a job that it has lost", {
     in: "move",
-    find: ".if(isUnchanged(job), conditions)",
-    replace: ".if(conditions)",
+    find: "[isUnchanged(job), ...conditions]",
+    replace: "conditions",
   }),
   underFaults("too-many-runs", "a job starts before a place is free", {
     in: "QueueWorker.#runClaimed",
-    find: "this.#runs.size < this.#options.concurrency",
+    find: "this.#freePlaces > 0",
     replace: "true",
   }),
   underFaults("unknown-is-rejected", "an increment whose response is lost says that it has changed nothing", {

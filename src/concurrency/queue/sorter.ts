@@ -1,0 +1,112 @@
+/**
+ * An add cannot know the end of its group, so it puts the job into `inbox/`. Each worker has a *sorter*, which numbers these
+ * jobs in the order of their commits.
+ */
+import { compareBytes } from "../../base/bytes.ts";
+import { StoreError } from "../../base/errors.ts";
+import type { KeyValue } from "../../protocol/key-value.ts";
+import { following, prefixEnd } from "../../protocol/range.ts";
+import type { ClientCallContext } from "../call-context.ts";
+import type { HeldJob } from "./format.ts";
+import { append } from "./groups.ts";
+import { type QueueHost, warnOfUnreadable } from "./host.ts";
+import { inParallel, PARALLEL } from "./in-parallel.ts";
+import { Passes } from "./passes.ts";
+import { commitWrite } from "./writes.ts";
+
+const PAGE_KEYS = 256;
+/** So many jobs fit into one transaction, with the default limits of etcd. */
+const BATCH_JOBS_MAX = 32;
+
+export class Sorter {
+  readonly #host: QueueHost;
+  readonly #context: ClientCallContext;
+  readonly #passes: Passes;
+  /** The groups that are being sorted in the background. The promises never reject. */
+  readonly #background = new Map<string, Promise<void>>();
+  /** The next pass throws it. */
+  #backgroundFailure: { readonly error: unknown } | undefined;
+  /** Lower if the members have a low `maxTxnOps`. */
+  #batchJobs = BATCH_JOBS_MAX;
+
+  constructor(host: QueueHost, context: ClientCallContext) {
+    this.#host = host;
+    this.#context = context;
+    this.#passes = new Passes(host, context);
+  }
+
+  wake(): void {
+    this.#passes.wake();
+  }
+
+  /** `index` returns the place of this worker among all workers. */
+  run(index: () => number): Promise<void> {
+    return this.#passes.run(index, () => this.#pass());
+  }
+
+  /** The last group of a page may be long, and would delay the others. So the next page begins after that group. */
+  async #pass(): Promise<void> {
+    if (this.#backgroundFailure !== undefined) throw this.#backgroundFailure.error;
+    const [{ client, format }, { signal }] = [this.#host, this.#context];
+    const rangeEnd = prefixEnd(format.folder("inbox"));
+    for (let from = format.folder("inbox"); ;) {
+      const { kvs, more } = await client.get(from, { rangeEnd, limit: PAGE_KEYS, signal });
+      const jobs = kvs.flatMap((kv) => this.#jobOf(kv) ?? []);
+      const last = more ? jobs.at(-1)?.group : undefined;
+      if (last !== undefined) await this.#sortInBackground(last);
+      const whole = jobs.filter(({ group }) => group !== last && !this.#background.has(group));
+      await inParallel([...Map.groupBy(whole, ({ group }) => group)], ([group, inbox]) => this.#sort(group, inbox));
+      if (!more) return;
+      const after = following(kvs.at(-1)!.key);
+      const end = last === undefined ? after : prefixEnd(format.groupFolder("inbox", last));
+      from = compareBytes(after, end) > 0 ? after : end;
+    }
+  }
+
+  async #sortInBackground(group: string): Promise<void> {
+    if (this.#background.has(group)) return;
+    if (this.#background.size >= PARALLEL) await Promise.race(this.#background.values());
+    const [{ client, format }, { signal }] = [this.#host, this.#context];
+    let isSorted = false;
+    const sort = async (): Promise<void> => {
+      const inbox: HeldJob[] = [];
+      for await (const kv of client.list(format.groupFolder("inbox", group), { signal })) {
+        const job = this.#jobOf(kv);
+        if (job !== undefined) inbox.push(job);
+      }
+      await this.#sort(group, inbox);
+      isSorted = true;
+    };
+    const end = (): void => {
+      this.#background.delete(group);
+      // The passes have skipped the group meanwhile.
+      if (isSorted) this.wake();
+    };
+    const noteFailure = (error: unknown): void => void (this.#backgroundFailure = { error });
+    this.#background.set(group, this.#passes.attempt(sort).catch(noteFailure).then(end));
+  }
+
+  #jobOf(kv: KeyValue): HeldJob | undefined {
+    const job = this.#host.format.heldJobOf(kv);
+    if (job === undefined) warnOfUnreadable(this.#host, kv);
+    return job;
+  }
+
+  /** `inbox` must be the group's whole inbox at one revision, because the keys of skewed clocks are in any order. */
+  async #sort(group: string, inbox: HeldJob[]): Promise<void> {
+    const [host, call] = [this.#host, { signal: this.#context.signal }];
+    // The sort is stable, so the ticks order the jobs of one transaction.
+    inbox.sort((a, b) => a.modRevision - b.modRevision);
+    for (let moved = 0; moved < inbox.length;) {
+      const batch = inbox.slice(moved, moved + this.#batchJobs);
+      try {
+        if (!(await commitWrite(host, await append(host, group, batch, call), call)))
+          return this.#passes.noteCollision();
+        moved += batch.length;
+      } catch (error) {
+        if (!StoreError.is(error, "TOO_MANY_OPS") || batch.length === 1) throw error;
+        this.#batchJobs = Math.ceil(batch.length / 2);
+      }
+    }
+  }
+}
