@@ -4,10 +4,10 @@ import { equalBytes } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, term } from "../../../src/base/ids.ts";
 import { Slab } from "../../../src/base/slab.ts";
-import { encodeRequest } from "../../../src/protocol/codec.ts";
+import { decodeRequest, encodeMessage, encodeRequest } from "../../../src/protocol/codec.ts";
 import { TXN_DEPTH_MAX } from "../../../src/protocol/msgpack.ts";
-import type { RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
-import type { Command, Envelope, FoundRecovery } from "../../../src/state-machine/command.ts";
+import type { Request, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
+import { COMMANDS, type Command, type Envelope, type FoundRecovery } from "../../../src/state-machine/command.ts";
 import {
   canBatch,
   decodeEntry,
@@ -170,6 +170,33 @@ describe("the proposer", () => {
         expect(prepared.envelope).toEqual(decodeEnvelope(prepared.data));
       }),
       { seed },
+    );
+  });
+
+  test("applies a transaction from a socket as the others decode it, whatever bytes the client has sent", async () => {
+    const edits = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 2 });
+    await fc.assert(
+      fc.property(txn, edits, (request, changes) => {
+        const sent = Uint8Array.from(encodeRequest(request));
+        for (const [at, byte] of changes) sent[at % sent.length] = byte;
+        let decoded: Request | undefined;
+        try {
+          decoded = decodeRequest(sent);
+        } catch {}
+        fc.pre(decoded?.kind === "txn");
+        const prepared = prepareEnvelope(envelopeOf(decoded), new Slab(), sent);
+        // The socket reuses its buffer.
+        sent.fill(0);
+        expect(prepared.envelope).toEqual(decodeEnvelope(prepared.data));
+      }),
+      { seed },
+    );
+  });
+
+  test("does not take a client's bytes with a field that only commands have", () => {
+    const command: Command = { kind: "txn", compare: [], success: [], failure: [], maxKeys: 1 };
+    expect(() => decodeRequest(encodeMessage(COMMANDS, command))).toThrow(
+      expect.objectContaining({ code: "INVALID_REQUEST" }),
     );
   });
 
