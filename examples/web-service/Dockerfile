@@ -13,6 +13,7 @@ COPY *.mjs ./
 USER 1000
 ENV DATA_DIR=/data CLIENT_URL=ws://127.0.0.1:7400 PEER_URL=ws://0.0.0.0:7401
 EXPOSE 8080 7401
-HEALTHCHECK --interval=5s CMD ["node", "-e", "fetch('http://127.0.0.1:8080/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"]
+# After a reboot of all machines, the replicas first check their backup target.
+HEALTHCHECK --interval=5s --start-period=3m CMD ["node", "-e", "fetch('http://127.0.0.1:8080/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"]
 # Node.js is PID 1, so it gets SIGTERM.
 CMD ["node", "server.mjs"]

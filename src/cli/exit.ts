@@ -68,9 +68,17 @@ export function exitCodeOf(error: unknown): number {
  * any directory.
  */
 export function withRunnableCommands(text: string): string {
-  return text
-    .replaceAll(/^( *)(quorate \S.*)$/gm, (_, indent: string, command: string) => indent + runnableAnywhere(command))
-    .replaceAll(/(?<=`|\$ )quorate (?=\S)/g, `${ownCommand().word} `);
+  return withRunnableQuotes(
+    text.replaceAll(
+      /^( *)(quorate \S.*)$/gm,
+      (_, indent: string, command: string) => indent + runnableAnywhere(command),
+    ),
+  );
+}
+
+/** For prose, in which a sentence may begin with "quorate": rewrites only the commands after a backtick or a prompt. */
+export function withRunnableQuotes(text: string): string {
+  return text.replaceAll(/(?<=`|\$ )quorate (?=\S)/g, `${ownCommand().word} `);
 }
 
 /** Hints for errors whose message does not say what to do. */
@@ -123,7 +131,7 @@ export function reasonOf(error: unknown): string {
   const hint = hasHint ? (restartHint(error) ?? HINTS[error.code]) : undefined;
   // The argument parser prefixes its messages with "error: ", and adds a second line.
   const line = escapeControls(text.replace(/^error: /, "").replace(/\s*\n\s*/g, " "));
-  return withRunnableCommands(hint === undefined ? line : `${line} (${hint})`);
+  return withRunnableQuotes(hint === undefined ? line : `${line} (${hint})`);
 }
 
 /**

@@ -7,7 +7,7 @@ import type { MemberStats } from "../health/stats.ts";
 import { quoted } from "../platform/node/own-command.ts";
 import { isInPod } from "../platform/node/pod.ts";
 import { parseAddress } from "../transport/address.ts";
-import { EXIT, fail, SilentExit, withRunnableCommands } from "./exit.ts";
+import { EXIT, fail, SilentExit, withRunnableCommands, withRunnableQuotes } from "./exit.ts";
 import { connectionFlags, type Globals, requireRunning, withClient } from "./globals.ts";
 
 /** Long enough for two samples of each member. `top` computes rates per second from their difference. */
@@ -32,7 +32,7 @@ function healthIssues(
   const endpoints = globals.endpoints.join() === DEFAULT_ENDPOINTS ? [] : globals.endpoints.map(quoted);
   return checkHealth(members, queriedHosts, endpoints, connectionFlags(globals), isInPod()).map((issue) => ({
     ...issue,
-    action: withRunnableCommands(issue.action),
+    action: withRunnableQuotes(issue.action),
     command: issue.on === undefined ? withRunnableCommands(issue.command) : issue.command,
   }));
 }

@@ -4,7 +4,7 @@ import { type MemberId, memberId, parseId } from "../../base/ids.ts";
 import { quoted } from "../../platform/node/own-command.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { formatAddress, isLoopback, isSameAddress, parseAddress } from "../../transport/address.ts";
-import { fail, withRunnableCommands } from "../exit.ts";
+import { fail, withRunnableCommands, withRunnableQuotes } from "../exit.ts";
 import { commaList, type Globals, print, type QuorateCommand, requestAndPrint, withClient } from "../globals.ts";
 
 export function parseMemberId(text: string): MemberId {
@@ -117,7 +117,7 @@ async function replace(globals: Globals, nameOrId: string): Promise<void> {
       if (!StoreError.is(error) || error.details.removed === undefined) throw error;
       const others = endpointsOf(members.filter((member) => member.id !== id));
       const again = `quorate member add ${quoted(name)} --peer-urls ${quoted(peerUrls.join())}${isLearner ? " --learner" : ""} --endpoints ${quoted(others)}`;
-      process.stderr.write(withRunnableCommands(`${name} was removed, but not added again yet: run \`${again}\`\n`));
+      process.stderr.write(withRunnableQuotes(`${name} was removed, but not added again yet: run \`${again}\`\n`));
       // Without the advice for applications.
       throw error.cause;
     });
