@@ -26,4 +26,5 @@ ENV ETCDCTL_ENDPOINTS=127.0.0.1:7400
 HEALTHCHECK --interval=15s --timeout=10s --start-period=30s CMD ["quorate", "endpoint", "health", "--live"]
 # The member is PID 1. So it gets the signal of `docker stop`, transfers leadership and shuts down.
 ENTRYPOINT ["quorate"]
-CMD ["server", "--dir", "/data", "--listen-client-urls", "ws://127.0.0.1:7400"]
+# A flag for a setting would override its variable, such as QUORATE_DATA_DIR.
+CMD ["server", "--default-dir", "/data"]

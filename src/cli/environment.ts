@@ -33,10 +33,28 @@ export function variableOf(command: Command, attribute: string): string | undefi
 const FALSE = /^(0|f|false)$/i;
 const TRUE = /^(1|t|true)$/i;
 const NEVER = /(?!)/;
+const ZERO = /^0+(ns|us|ms|s|m|h)?$/;
+
+/** The values of etcd's variables that the flag of the same name would reject or misread, and ours for them. Without one: unset. */
+const TRANSLATIONS: readonly (readonly [names: RegExp, values: RegExp, ours?: string])[] = [
+  // etcd's default. With a CA, etcd requires certificates all the same.
+  [/^ETCD_(PEER_)?CLIENT_CERT_AUTH$/, FALSE],
+  [/^ETCD_(WATCH_PROGRESS_NOTIFY_INTERVAL|AUTH_TOKEN_TTL)$/, ZERO],
+  [/^ETCD_LOG_LEVEL$/, /^(d?panic|fatal)$/, "error"],
+];
+
+/** Call this before the flags of `quorate server` are declared. */
+export function translateEtcdEnv(): void {
+  for (const [name, value = ""] of Object.entries(process.env)) {
+    const row = TRANSLATIONS.find(([names, values]) => names.test(name) && values.test(value));
+    if (row?.[2] !== undefined) process.env[name] = row[2];
+    else if (row !== undefined) delete process.env[name];
+  }
+}
 
 /**
  * The flags of etcd 3.4 to 3.7 that quorate lacks, and that choose data, members, addresses or protections. Each has the values
- * that ask for nothing else than quorate does, and the nearest setting. etcd's other flags tune its internals.
+ * that are etcd's default or ask for nothing else than quorate does, and the nearest setting. etcd's other flags tune its internals.
  */
 const ETCD_ONLY: readonly (readonly [names: RegExp, harmless: RegExp, advice?: string])[] = [
   [/^CONFIG_FILE$/, NEVER, "pass its settings as flags or variables"],
@@ -45,18 +63,19 @@ const ETCD_ONLY: readonly (readonly [names: RegExp, harmless: RegExp, advice?: s
   [/^INITIAL_CLUSTER_STATE$/, /^(new|existing)$/, 'it can be "new" or "existing"'],
   [/^DISCOVERY_(SRV|SRV_NAME|TOKEN|ENDPOINTS)$/, NEVER, "use --initial-cluster, or --autopilot with --discovery"],
   [/^LISTEN_(METRICS|CLIENT_HTTP)_URLS$/, NEVER, "the client port serves /metrics, /health and the JSON API"],
-  [/^(CORS|HOST_WHITELIST)$/, NEVER, "use --allowed-origins"],
+  [/^(CORS|HOST_WHITELIST)$/, /^\*$/, "use --allowed-origins"],
   [/^AUTH_TOKEN$/, /^simple$/, "use --jwt-key-file and --auth-token-ttl"],
   [/^(PEER_)?CA_FILE$/, NEVER, "use --trusted-ca-file"],
   [/^(PEER_)?CLIENT_(CERT|KEY)_FILE$/, NEVER, "a member connects with --peer-cert-file"],
   [/^(CLIENT|PEER)_(CRL_FILE|CERT_ALLOWED_(CN|HOSTNAME))$/, NEVER, "only the CA decides who may connect"],
-  [/^(CIPHER_SUITES|TLS_MAX_VERSION)$/, NEVER, "Node.js has options for that"],
+  [/^CIPHER_SUITES$/, NEVER, "Node.js has options for that"],
+  [/^TLS_MAX_VERSION$/, /^TLS1\.3$/, "Node.js has options for that"],
   [/^TLS_MIN_VERSION$/, /^TLS1\.2$/, "Node.js has options for that"],
   [/^BCRYPT_COST$/, /^([0-9]|10)$/],
   [/^ENABLE_GRPC_GATEWAY$/, TRUE, "--etcd-api=false turns off both of etcd's APIs"],
   [/^STRICT_RECONFIG_CHECK$/, TRUE],
-  [/^EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL$/, NEVER, "use --watch-progress-notify-interval"],
-  [/^LOG_OUTPUTS?$/, /^(default|stderr|stdout)$/, "a member logs to stderr"],
+  [/^EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL$/, /^(0s?|10m(0s)?)$/, "use --watch-progress-notify-interval"],
+  [/^LOG_OUTPUTS?$/, /^((default|stderr|stdout)(,|$))+$/, "a member logs to stderr"],
   [/^PROXY$/, /^off$/],
   [/^(ENABLE_V2|(EXPERIMENTAL_)?ENABLE_DISTRIBUTED_TRACING)$/, FALSE],
   [/^EXPERIMENTAL_ENABLE_V2V3$/, NEVER],

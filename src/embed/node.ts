@@ -23,6 +23,7 @@ import { refuseEtcdDir } from "../platform/node/etcd-files.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import { requireRealTimers } from "../platform/node/real-time.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
+import { checkNewDir, hasShellSyntax } from "../platform/node/unexpanded-path.ts";
 import type { Member } from "../protocol/key-value.ts";
 import {
   closeReplica,
@@ -152,6 +153,7 @@ export class Node implements AsyncDisposable {
       requireRealTimers();
       checkAddresses(options);
       checkPath("dir", options.dir);
+      checkNewDir("dir", options.dir ?? "");
       refuseEtcdDir(options.dir);
       checkPath("backup.url", options.backup?.url);
       const {
@@ -165,6 +167,9 @@ export class Node implements AsyncDisposable {
       if (thread === true && rest.backup?.target !== undefined) {
         throw badConfig("backup.target cannot move to a worker thread: use backup.url, or no thread");
       }
+      const url = rest.backup?.url ?? "";
+      // Loaded only here, because it needs the code of all targets.
+      if (hasShellSyntax(url)) await (await import("./new-target.ts")).checkNewTarget(url, signal);
       const log = withoutErrors(logger);
       // The member's code is loaded only in the thread that runs it (docs/internals/design/replicas.md#worker-thread).
       const threads = thread === true ? await import("./thread.ts") : undefined;

@@ -12,6 +12,7 @@ import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
 import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
+import { checkNewDir } from "../platform/node/unexpanded-path.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import type { OpenSnapshot } from "./open-snapshot.ts";
@@ -225,6 +226,7 @@ export async function restoreFrom(
 
 /** Throws if `restoreSnapshot` would reject this directory. Check all directories before restoring the first. */
 export async function requireNewDir(dir: string): Promise<void> {
+  checkNewDir("dir", dir);
   const { nodeWorld, requireEmpty } = await storage();
   return requireEmpty(nodeWorld({ dir }));
 }

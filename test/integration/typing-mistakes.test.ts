@@ -1,11 +1,14 @@
 /** What a variable or a file does to an option: quotes, line ends, and numbers instead of text. */
 import { execFileSync } from "node:child_process";
 import { mkdirSync, readdirSync } from "node:fs";
+import { createServer } from "node:http";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { posixWord, shellWord } from "../../src/base/shell-word.ts";
+import { checkNewTarget } from "../../src/embed/new-target.ts";
 import { connect, listBackups, Node, restoreSnapshot, withLock } from "../../src/index.ts";
 import { temporaryDir } from "../support/directory.ts";
+import { listen } from "../support/listen.ts";
 
 const refusal = (message: RegExp) => ({ code: "BAD_CONFIG", message: expect.stringMatching(message) });
 
@@ -27,6 +30,49 @@ test("if data exists under the odd name, the error says how to move it", async (
   const error = { message: expect.stringContaining(`move the contents of '${dir} ' to ${dir} `) };
   await expect(Node.open({ dir: `${dir} ` })).rejects.toMatchObject(error);
   await expect(Node.open({ backup: { url: `file:${dir} ` } })).rejects.toMatchObject(error);
+});
+
+const LITERAL = /has a ~, a variable or a comment/;
+
+test.for(["data # note", "data\t# a/b", "~/data", "$\u007bHOME}", "a-$\u007bENV}/data", "$HOME/data"])(
+  "no store or target is created at %j, but one that exists opens",
+  async (odd) => {
+    const parent = temporaryDir();
+    const dir = join(parent, odd);
+    for (const path of [odd, dir]) {
+      await expect(Node.open({ dir: path })).rejects.toMatchObject(refusal(LITERAL));
+      await expect(restoreSnapshot({ file: "a.snap", dir: path })).rejects.toMatchObject(refusal(LITERAL));
+    }
+    for (const url of [`file:${odd}`, `file:${dir}`, `file://${dir}`])
+      await expect(Node.open({ backup: { url } })).rejects.toMatchObject(refusal(LITERAL));
+    expect(readdirSync(parent)).toEqual([]);
+    mkdirSync(dir, { recursive: true });
+    await checkNewTarget(`file:${dir}`, undefined);
+    await using node = await Node.open({ dir });
+    expect(await node.client().getText("a")).toBeUndefined();
+  },
+);
+
+test("nor is such a target created in a bucket, unless the bucket cannot tell", async () => {
+  vi.stubEnv("AWS_ACCESS_KEY_ID", "id");
+  vi.stubEnv("AWS_SECRET_ACCESS_KEY", "key");
+  vi.stubEnv("AWS_PROFILE", undefined);
+  vi.stubEnv("AWS_EC2_METADATA_DISABLED", "true");
+  onTestFinished(() => void vi.unstubAllEnvs());
+  let [status, contents] = [200, ""];
+  const port = await listen(
+    createServer((_, response) =>
+      response
+        .writeHead(status)
+        .end(`<ListBucketResult><IsTruncated>false</IsTruncated>${contents}</ListBucketResult>`),
+    ),
+  );
+  const url = `s3://bucket/$\u007bENV}?region=us-east-1&endpoint=http://127.0.0.1:${port}`;
+  await expect(Node.open({ backup: { url } })).rejects.toMatchObject(refusal(LITERAL));
+  status = 403;
+  await checkNewTarget(url, undefined);
+  [status, contents] = [200, "<Contents><Key>$%7BENV%7D/generations/1</Key></Contents>"];
+  await checkNewTarget(url, undefined);
 });
 
 test("a path may have quotes and spaces inside", async () => {

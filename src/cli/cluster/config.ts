@@ -397,8 +397,12 @@ export function writeRunConfig(cluster: ResolvedCluster): string {
   return file;
 }
 
-/** Reads the cluster secret, without the trailing newline that editors add. */
-export function readSecret(file: string): string {
+/**
+ * The cluster secret. A file's comes without the trailing newline that editors add. The variable's comes unchanged, as
+ * an application passes it to `Node.open`. It has no flag, because other users can see a command line.
+ */
+export function secretOf(file: string | undefined): string | undefined {
+  if (file === undefined) return process.env.QUORATE_SECRET;
   const text = readFile(file, `the secret file ${file}`).trim();
   if (text === "") throw new StoreError("BAD_CONFIG", { message: `the secret file ${file} is empty` });
   return text;

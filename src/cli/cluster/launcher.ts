@@ -20,6 +20,7 @@ import { LOCK } from "../../platform/node/directory-lock.ts";
 import { NodeDisk } from "../../platform/node/disk.ts";
 import { quoted, runnableAnywhere } from "../../platform/node/own-command.ts";
 import { freeBlock } from "../../platform/node/ports.ts";
+import { checkNewDir } from "../../platform/node/unexpanded-path.ts";
 import { isWindows } from "../../platform/node/windows.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { isSameAddress, parseAddress } from "../../transport/address.ts";
@@ -32,8 +33,8 @@ import {
   type ResolvedCluster,
   RUN_CONFIG,
   readClusterConfig,
-  readSecret,
   resolveCluster,
+  secretOf,
   startCommand,
   writeRunConfig,
 } from "./config.ts";
@@ -103,6 +104,8 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
   const file = options.config === undefined ? undefined : readClusterConfig(options.config);
   const cluster = await resolveLayout(options, file);
   requireProtectedListeners(cluster);
+  checkNewDir("the data directory", options.dir ?? cluster.dir);
+  for (const { name, dir } of cluster.members) checkNewDir(`the data directory of ${name}`, dir);
   const isNew = !existsSync(cluster.dir);
   // Without this lock, two concurrent launchers would each start some of the members.
   const lock = await new NodeDisk(cluster.dir).lock();
@@ -217,7 +220,7 @@ async function isMember(url: string, tls: MemberTls | undefined): Promise<boolea
  * Rejects unprotected non-loopback listeners. Members check this too, but only after their directories were created.
  */
 function requireProtectedListeners({ members, secretFile, insecure, tls }: ResolvedCluster): void {
-  const secret = secretFile === undefined ? undefined : readSecret(secretFile);
+  const secret = secretOf(secretFile);
   for (const { name, clientUrl, peerUrl } of members) {
     addressesOf({ listenClientUrl: clientUrl, listenPeerUrl: peerUrl, secret, insecure, tls }, name);
   }
@@ -668,10 +671,10 @@ export function engineOptions(members: number): string[] {
 
 /**
  * The launcher has merged quorate's environment variables into the members' configuration file, so members must not
- * read them again. etcd's variables describe a single member, so they apply to none.
+ * read them again. The secret stays out of that file. etcd's variables describe a single member, so they apply to none.
  */
 export function memberEnvironment(own: NodeJS.ProcessEnv = process.env): NodeJS.ProcessEnv {
   const env: NodeJS.ProcessEnv = { ...ALLOCATOR_ENV, ...own };
-  for (const name of Object.keys(env)) if (/^(QUORATE|ETCD)_/.test(name)) delete env[name];
+  for (const name of Object.keys(env)) if (/^(QUORATE_(?!SECRET$)|ETCD_)/.test(name)) delete env[name];
   return env;
 }

@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import { join, resolve } from "node:path";
 import type { Command } from "commander";
+import { checkNewDir } from "../../platform/node/unexpanded-path.ts";
 import { nodeWorld } from "../../platform/node/world.ts";
 import { probeDataDir } from "../../storage/data-dir.ts";
 import { variableOf } from "../environment.ts";
@@ -13,6 +14,7 @@ import { settingsOf } from "./settings.ts";
 interface PlaceOptions {
   readonly name?: string;
   readonly dir?: string;
+  readonly defaultDir?: string;
   readonly config?: string;
   readonly autopilot?: boolean;
 }
@@ -28,11 +30,17 @@ function clusterOf(options: PlaceOptions): ResolvedCluster {
 }
 
 function dirOf(options: PlaceOptions): string {
-  const { dir, config } = options;
+  const { dir, defaultDir, config } = options;
   if (dir !== undefined) return resolve(dir);
   const name = nameOf(options);
+  if (defaultDir !== undefined && !isDirInFile(config, name)) return resolve(defaultDir);
   const members = config === undefined ? [] : clusterOf(options).members;
   return members.find((member) => member.name === name)?.dir ?? resolve("quorate-data", name);
+}
+
+function isDirInFile(config: string | undefined, name: string): boolean {
+  const file = config === undefined ? undefined : readClusterConfig(config);
+  return (file?.members.find((member) => member.name === name)?.dir ?? file?.dir) !== undefined;
 }
 
 export async function hasData(dir: string): Promise<boolean> {
@@ -46,9 +54,16 @@ export async function hasData(dir: string): Promise<boolean> {
 export async function dataDirOf(command: Command): Promise<string> {
   requireOneDirVariable(command);
   const options = command.opts<PlaceOptions>();
+  const dir = dirOf(options);
+  const variable = variableOf(command, "dir");
+  checkNewDir(variable ?? "the data directory", options.dir ?? dir);
+  if (options.defaultDir !== undefined) {
+    const isByFlag = options.dir !== undefined && variable === undefined;
+    if (isByFlag || (await hasData(dir)) || !(await hasData(options.defaultDir))) return dir;
+    return failAtOtherDir([variable ?? variableOf(command, "config") ?? "--config"], dir, options.defaultDir);
+  }
   const brought = ["dir", "name", "config", "autopilot"].filter((name) => isBrought(command, name));
-  const without = { ...options, ...Object.fromEntries(brought.map((name) => [name, undefined])) };
-  const [dir, defaultDir] = [dirOf(options), dirOf(without)];
+  const defaultDir = dirOf({ ...options, ...Object.fromEntries(brought.map((name) => [name, undefined])) });
   if (dir === defaultDir || !(await hasData(defaultDir))) return dir;
   return failAtOtherDir(
     brought.map((name) => variableOf(command, name)!),

@@ -110,7 +110,7 @@ export function addSettings(command: QuorateCommand): QuorateCommand {
       "<text>",
       'cluster token; the ids of cluster and members depend on it ("quorate-cluster")',
     )
-    .setting("secret-file", "<file>", "file that holds the cluster secret")
+    .setting("secret-file", "<file>", "file that holds the cluster secret (the value of QUORATE_SECRET)")
     .setting("jwt-key-file", "<file>", "public keys (PEM) or secret, for JSON Web Tokens of users")
     .setting("jwt-audience", "<text>", "aud claim that JSON Web Tokens must have (not checked)")
     .setting("jwt-issuer", "<text>", "iss claim that JSON Web Tokens must have (not checked)")

@@ -12,16 +12,12 @@ export async function replicaAt(
   secretFile: string | undefined,
   tls: ClientTls | undefined,
 ): Promise<ReplicaCommands & { readonly url: string }> {
-  const [{ readSecret }, { commandsFor }] = await Promise.all([
+  const [{ secretOf }, { commandsFor }] = await Promise.all([
     import("../cluster/config.ts"),
     import("../../embed/replica-commands.ts"),
   ]);
   const url = address.includes("://") ? address : `${tls === undefined ? "ws" : "wss"}://${address}`;
-  const { bootstrap, recover } = await commandsFor(
-    url,
-    secretFile === undefined ? undefined : readSecret(secretFile),
-    tls,
-  );
+  const { bootstrap, recover } = await commandsFor(url, secretOf(secretFile), tls);
   return {
     url,
     bootstrap: () => bootstrap().catch(explain),
@@ -30,7 +26,7 @@ export async function replicaAt(
 }
 
 const LINE_END =
-  "a line end may be the cause: --secret-file drops the one at the end of its file, but the option `secret` keeps it";
+  "a line end may be the cause: --secret-file drops the one at the end of its file, but QUORATE_SECRET and the option `secret` keep it";
 
 /** The usual hint for a failed connection names `--endpoints`, which these commands do not use. */
 function explain(error: unknown): never {
@@ -44,7 +40,7 @@ export function registerBootstrap(program: QuorateCommand): void {
   program
     .subcommand("bootstrap", "bootstrap an empty cluster on a replica with the autopilot")
     .argument("<peer-url>", "the peer address of one waiting replica; run this once, and only if no cluster exists")
-    .setting("secret-file", "<file>", "file that holds the cluster secret")
+    .setting("secret-file", "<file>", "file that holds the cluster secret (the value of QUORATE_SECRET)")
     .examples("$ quorate bootstrap ws://10.0.0.7:7401 --secret-file secret")
     .run(async ({ tls }, address: string, { secretFile }: { readonly secretFile?: string }) => {
       const { url, bootstrap } = await replicaAt(address, secretFile, tls);

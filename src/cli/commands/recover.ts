@@ -28,7 +28,7 @@ export function registerRecover(program: QuorateCommand): void {
   program
     .subcommand("recover", "go on after a quorum loss, or go back in time after a mistake, with the autopilot")
     .argument("[url]", "the backup URL, or the peer address of any running replica")
-    .setting("secret-file", "<file>", "file that holds the cluster secret")
+    .setting("secret-file", "<file>", "file that holds the cluster secret (the value of QUORATE_SECRET)")
     .option(
       "--dir, --data-dir <dir>",
       "instead of a URL: the sealed directory of a stopped replica, to go on without its backup target",

@@ -5,7 +5,7 @@ import type { AutopilotOptions } from "../../autopilot/options.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import type { NodeOptions } from "../../embed/options.ts";
 import { addSettings, settingsOf } from "../cluster/settings.ts";
-import { checkEtcdEnv, variableOf } from "../environment.ts";
+import { checkEtcdEnv, translateEtcdEnv, variableOf } from "../environment.ts";
 import { fail } from "../exit.ts";
 import {
   commaList,
@@ -72,6 +72,7 @@ function autopilotOf(command: Command): AutopilotOptions | undefined {
 }
 
 export function registerServer(program: QuorateCommand): void {
+  translateEtcdEnv();
   const command = program
     .subcommand("server", "run one member in the foreground, until Ctrl-C")
     .setting("name", "<name>", "this member's name in the cluster")
@@ -109,7 +110,9 @@ export function registerServer(program: QuorateCommand): void {
       "wait only 5 s for the other members; only if this member has not run since it was added or replaced",
     )
     .switch("json", 'print a JSON object to stdout when the member is "waiting" for a quorum, and when it is "ready"')
-    .addOption(new Option("--launched").hideHelp());
+    .addOption(new Option("--launched").hideHelp())
+    // For the command of an image: unlike `--dir`, it yields to the variables.
+    .addOption(new Option("--default-dir <dir>").hideHelp());
   addSettings(command)
     .examples(
       "$ quorate server --name n1 --config cluster.config.json",
@@ -118,7 +121,7 @@ export function registerServer(program: QuorateCommand): void {
       "    --listen-peer-urls ws://127.0.0.1:7407",
     )
     .action(async (options: Record<string, unknown>, self: Command) => {
-      const { advertisedMembers, readClusterConfig, readSecret, resolveCluster, startCommand } = await import(
+      const { advertisedMembers, readClusterConfig, resolveCluster, secretOf, startCommand } = await import(
         "../cluster/config.ts"
       );
       const { dataDirOf, hasData, nameOf } = await import("../cluster/member-dir.ts");
@@ -230,7 +233,7 @@ export function registerServer(program: QuorateCommand): void {
           jwtKeyFile,
           jwtAudience,
           jwtIssuer,
-          secret: secretFile === undefined ? undefined : readSecret(secretFile),
+          secret: secretOf(secretFile),
           allowedOrigins,
           reroute: options.reroute as Readonly<Record<string, string>> | undefined,
           skipWaitForPeers: options.skipWaitForPeers === true,

@@ -447,7 +447,8 @@ test("a second signal kills at once", async () => {
 });
 
 test("members inherit no QUORATE_ variables, and get MALLOC_ARENA_MAX unless the user has set it", () => {
-  expect(memberEnvironment({ HOME: "/", QUORATE_NAME: "a", ETCD_JOIN: "b" })).toEqual({
+  expect(memberEnvironment({ HOME: "/", QUORATE_NAME: "a", ETCD_JOIN: "b", QUORATE_SECRET: "c" })).toEqual({
+    QUORATE_SECRET: "c",
     HOME: "/",
     MALLOC_ARENA_MAX: "2",
   });

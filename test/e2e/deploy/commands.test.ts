@@ -6,7 +6,9 @@ import { connect as connectTcp } from "node:net";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
-import { MAIN, quorate, start } from "../../support/cli.ts";
+import { parseDuration } from "../../../src/cli/globals.ts";
+import { Node } from "../../../src/index.ts";
+import { MAIN, quorate, type Running, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { freeBlock } from "../../support/ports.ts";
 import { memberWithAnn } from "../../support/users.ts";
@@ -81,17 +83,58 @@ test("systemd keeps restarting after quick failures", () => {
   expect(/^\[Unit\][^[]*^StartLimitIntervalSec=0$/ms.test(unit)).toBe(true);
 });
 
-test("the image passes its health check with its own command and variables", async () => {
-  const port = String(await freeBlock(1));
+/** The image of `deploy/Dockerfile`, with a free port and a temporary directory for `/data`. */
+async function image() {
+  const [port, data] = [String(await freeBlock(1)), temporaryDir()];
   const dockerfile = readFileSync("deploy/Dockerfile", "utf8").replaceAll("7400", port);
   const wordsOf = (instruction: RegExp): string[] => JSON.parse(instruction.exec(dockerfile)![1]!);
-  const env = Object.fromEntries(
-    [...dockerfile.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name, value]) => [name, value]),
-  );
-  const command = wordsOf(/^CMD (.*)$/m).map((word) => (word === "/data" ? temporaryDir() : word));
-  await start(command, { env }).until(({ stdout, stderr }) => (stdout + stderr).includes("ready"));
-  const [, ...check] = wordsOf(/^HEALTHCHECK .* CMD (.*)$/m);
-  expect(await quorate(check, { env })).toMatchObject({ code: 0, stderr: "" });
+  const own = [...dockerfile.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name, value]) => [name, value]);
+  const env = { ...Object.fromEntries(own), ETCD_LISTEN_CLIENT_URLS: `ws://127.0.0.1:${port}` };
+  const command = wordsOf(/^CMD (.*)$/m).map((word) => (word === "/data" ? data : word));
+  const run = (variables: object = {}) => start(command, { cwd: temporaryDir(), env: { ...env, ...variables } });
+  const healthCheck = () => quorate(wordsOf(/^HEALTHCHECK .* CMD (.*)$/m).slice(1), { env });
+  return { data, run, healthCheck };
+}
+
+const isReady = ({ stdout, stderr }: Running): boolean => /\bready\b/.test(stdout + stderr);
+
+test("the image keeps its data in /data, listens where a variable says, and passes its health check", async () => {
+  const { data, run, healthCheck } = await image();
+  await run({ ETCD_NAME: "n1" }).until(isReady);
+  expect(readdirSync(data)).toContain("wal");
+  expect(await healthCheck()).toMatchObject({ code: 0, stderr: "" });
+});
+
+test.for(["ETCD_DATA_DIR", "QUORATE_DATA_DIR", "QUORATE_DIR", "QUORATE_CONFIG"])(
+  "the image's /data yields to %s, but a store there is not left for an empty directory",
+  async (variable) => {
+    const { data, run } = await image();
+    const [volume, other, peerPort] = [temporaryDir(), temporaryDir(), await freeBlock(1)];
+    const naming = (dir: string): object => {
+      if (variable !== "QUORATE_CONFIG") return { [variable]: dir };
+      const file = join(temporaryDir(), "cluster.json");
+      const member = { name: "n1", dir, clientUrl: "ws://127.0.0.1:1", peerUrl: `ws://127.0.0.1:${peerPort}` };
+      writeFileSync(file, JSON.stringify({ members: [member] }));
+      return { QUORATE_CONFIG: file, QUORATE_NAME: "n1" };
+    };
+    const first = run(naming(volume));
+    await first.until(isReady);
+    expect([readdirSync(data), readdirSync(volume)]).toEqual([[], expect.arrayContaining(["wal"])]);
+    first.kill("SIGTERM");
+    await first.ended;
+
+    await (await Node.open({ dir: data })).close();
+    const stderr = expect.stringContaining(`with ${variable}, the data directory is ${other}, but ${data} has data`);
+    expect(await run(naming(other)).ended).toMatchObject({ code: 128, stderr });
+    expect(readdirSync(other)).toEqual([]);
+    await run(naming(volume)).until(isReady);
+  },
+);
+
+test("the health check of the example's image allows a slow start", () => {
+  const dockerfile = readFileSync("examples/web-service/Dockerfile", "utf8");
+  const [, startPeriod = ""] = /^HEALTHCHECK .*--start-period=(\S+)/m.exec(dockerfile) ?? [];
+  expect(parseDuration(startPeriod)).toBeGreaterThanOrEqual(30_000);
 });
 
 test("the health checks in `deploy` keep passing with authentication enabled", async () => {

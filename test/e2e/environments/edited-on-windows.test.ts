@@ -6,7 +6,7 @@ import { createHmac, generateKeyPairSync, sign } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { readClusterConfig, readSecret } from "../../../src/cli/cluster/config.ts";
+import { readClusterConfig, secretOf } from "../../../src/cli/cluster/config.ts";
 import { connect, Node } from "../../../src/index.ts";
 import { jwtReader } from "../../../src/platform/node/jwt.ts";
 import { CertificateFolder } from "../../support/certificates.ts";
@@ -34,7 +34,7 @@ describe.each([
   test("the configuration of a cluster, and its secret", () => {
     const members = [{ name: "n1", clientUrl: "ws://127.0.0.1:7400", peerUrl: "ws://127.0.0.1:7401" }];
     expect(readClusterConfig(save("cluster.json", `${JSON.stringify({ members }, null, 2)}\n`))).toEqual({ members });
-    expect(readSecret(save("secret", `${SECRET}\n`))).toBe(SECRET);
+    expect(secretOf(save("secret", `${SECRET}\n`))).toBe(SECRET);
   });
 
   test("certificates, keys, and a CA bundle concatenated from two files", async () => {

@@ -34,6 +34,12 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     edits: [{ in: "checkPath", find: "clean === given", replace: "true" }],
     probe: { kind: "rule", file: "test/integration/typing-mistakes.test.ts", name: "how to move it" },
   },
+  {
+    id: "shell-syntax-passes",
+    what: "a path with a comment or a variable starts an empty store",
+    edits: [{ in: "hasShellSyntax", find: "SHELL_SYNTAX.test(text)", replace: "false" }],
+    probe: { kind: "rule", file: "test/integration/typing-mistakes.test.ts", name: "created in a bucket" },
+  },
   mirror(
     "drops-ttl",
     "a copy never expires",

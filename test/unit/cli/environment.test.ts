@@ -13,8 +13,8 @@ function stub(env: Readonly<Record<string, string>>): void {
 const server = async (): Promise<Command> => (await buildProgram(["server"])).commands[0]!;
 const suffixOf = (flag: string): string => (flag === "dir" ? "data-dir" : flag).toUpperCase().replaceAll("-", "_");
 
-/** A variable would repeat these at each start. */
-const ONE_TIME = ["skip-wait-for-peers", "launched"];
+/** A variable would repeat the first two at each start. The third exists to yield to variables. */
+const ONE_TIME = ["skip-wait-for-peers", "launched", "default-dir"];
 
 test("each setting of `quorate server` reads ETCD_*, and rather QUORATE_*", async () => {
   const flags = (await server()).options.map((option) => option.name());
@@ -73,6 +73,9 @@ test.each([
   ["ETCD_PEER_CERT_ALLOWED_CN", "etcd"],
   ["ETCD_CLIENT_CRL_FILE", "revoked.crl"],
   ["ETCD_TLS_MIN_VERSION", "TLS1.3"],
+  ["ETCD_TLS_MAX_VERSION", "TLS1.2"],
+  ["ETCD_HOST_WHITELIST", "example.org"],
+  ["ETCD_LOG_OUTPUTS", "stderr,etcd.log"],
   ["ETCD_LISTEN_METRICS_URLS", "http://127.0.0.1:2381"],
 ])("%s=%s is refused by name", (name, value) => {
   vi.stubEnv(name, value);
