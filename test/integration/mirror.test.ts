@@ -14,9 +14,9 @@ import { Expiries } from "../../src/cli/mirror/expiries.ts";
 import { type MirrorOptions, mirror, type SyncCounts } from "../../src/cli/mirror/mirror.ts";
 import { MirrorWriter } from "../../src/cli/mirror/writer.ts";
 import { Client } from "../../src/client/client.ts";
-import { op } from "../../src/client/txn.ts";
+import { type Op, op } from "../../src/client/txn.ts";
 import { initializeOnce } from "../../src/concurrency/initialize-once.ts";
-import type { NodeOptions } from "../../src/index.ts";
+import { type NodeOptions, Queue } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../src/platform/node/random.ts";
@@ -523,6 +523,60 @@ describe("a transaction", () => {
     await from.delete("t/", { prefix: true });
     await caughtUp();
     expect((await to.get("t/", { prefix: true, countOnly: true })).count).toBe(0);
+  });
+});
+
+describe("the jobs of a group", () => {
+  /** Adds jobs whose keys ascend within a transaction, but descend from one to the next, as with skewed clocks. */
+  async function addAgainstKeyOrder(client: Client, numbers: readonly number[], perTxn: number): Promise<void> {
+    const queue = new Queue(client, "q");
+    const txns = Array.from({ length: numbers.length / perTxn }, (_, i) => numbers.slice(i * perTxn, (i + 1) * perTxn));
+    const adds = (txn: readonly number[]) =>
+      txn.map((n) => queue.op.add(n, { group: "a/b", id: `x/inbox/${n}/0000000000000000/y` }));
+    // A client's writes are applied in the order of the calls. Sent together, they reach a mirror together.
+    const commit = (ops: readonly Op[]) =>
+      client
+        .txn()
+        .then(...ops.toReversed())
+        .commit();
+    await Promise.all(txns.toReversed().map(adds).toReversed().map(commit));
+  }
+
+  async function runOrder(client: Client, count: number): Promise<readonly unknown[]> {
+    const [order, stop] = [[] as unknown[], new AbortController()];
+    await new Queue(client, "q").work(({ data }) => order.push(data) === count && stop.abort(), {
+      signal: stop.signal,
+    });
+    return order;
+  }
+
+  const NUMBERS = Array.from({ length: 24 }, (_, i) => i);
+
+  test.each(["empty", "once"] as const)("keep their order in a sync of the mode %s", async (mode) => {
+    const { from, to, start } = await setUp();
+    await addAgainstKeyOrder(from, NUMBERS, 2);
+    await (await start(mode)).stop();
+    expect(await runOrder(to, NUMBERS.length)).toEqual(NUMBERS);
+  });
+
+  test("get their order back if the mirror replaces equal copies", async () => {
+    const { from, to, start } = await setUp();
+    await addAgainstKeyOrder(from, NUMBERS, 2);
+    for (const { key, value } of (await from.get("q/", { prefix: true })).kvs) await to.put(key, value);
+    await (await start("replace")).stop();
+    expect(await runOrder(to, NUMBERS.length)).toEqual(NUMBERS);
+  });
+
+  test.each<[string, NodeOptions, number]>([
+    ["several adds share a write", {}, 1],
+    ["a transaction is split", { maxTxnOps: 16 }, 12],
+  ])("keep their order while the mirror follows, if %s", async (_, limits, perTxn) => {
+    const { from, to, start, caughtUp } = await setUp(limits);
+    const mirror = await start("empty");
+    await addAgainstKeyOrder(from, NUMBERS, perTxn);
+    await caughtUp();
+    await mirror.stop();
+    expect(await runOrder(to, NUMBERS.length)).toEqual(NUMBERS);
   });
 });
 

@@ -15,6 +15,7 @@ import { fail } from "../exit.ts";
 import type { CallLimits } from "../globals.ts";
 import { type PairsOptions, readKeys } from "./diff.ts";
 import type { Expiries } from "./expiries.ts";
+import { BatchedJobs } from "./inboxes.ts";
 import { isMarker, isMarkerKey, type MarkerKeys, markerKeysOf } from "./marker.ts";
 import { RETRY_DELAY_MS, type RetryOptions, withRetry } from "./retry.ts";
 
@@ -80,6 +81,7 @@ export class MirrorWriter implements AsyncDisposable {
   #isDisplaced = false;
   /** The source's transactions that are not written yet, and their size. */
   #batch = { transactions: [] as (readonly Change[])[], changes: 0, bytes: 0 };
+  readonly #jobs = new BatchedJobs();
   /** With `skipsLeased`: how many puts have done nothing, because an application has written their key meanwhile. */
   overtaken = 0;
   /** With `skipsExisting`: the keys that were not written, because their value leaves no room for a condition. */
@@ -154,7 +156,8 @@ export class MirrorWriter implements AsyncDisposable {
     const bytes = changes.reduce((sum, { key, source }) => sum + key.length + (source?.value.length ?? 0), 0);
     const isFull =
       this.#batch.changes + changes.length > MAX_BATCH_CHANGES || this.#batch.bytes + bytes > MAX_BATCH_BYTES;
-    if (isFull) await this.flush();
+    if (isFull || this.#jobs.wouldReorder(changes)) await this.flush();
+    this.#jobs.add(changes);
     this.#batch.transactions.push(changes);
     this.#batch.changes += changes.length;
     this.#batch.bytes += bytes;
@@ -181,6 +184,7 @@ export class MirrorWriter implements AsyncDisposable {
     const { transactions } = this.#batch;
     if (transactions.length === 0) return;
     this.#batch = { transactions: [], changes: 0, bytes: 0 };
+    this.#jobs.clear();
     const changes = transactions.flat();
     const sources = changes.flatMap(({ source, ttl }) => (source === undefined || ttl !== undefined ? [] : source));
     const expiries = await this.#expiries.of(sources, this.#options);
