@@ -1,12 +1,12 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { equalBytes } from "../../../src/base/bytes.ts";
+import { equalBytes, LARGE_VALUE } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, term } from "../../../src/base/ids.ts";
 import { Slab } from "../../../src/base/slab.ts";
 import { decodeRequest, encodeMessage, encodeRequest } from "../../../src/protocol/codec.ts";
 import { TXN_DEPTH_MAX } from "../../../src/protocol/msgpack.ts";
-import type { Request, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
+import type { PutRequest, Request, RequestOp, TxnRequest } from "../../../src/protocol/requests.ts";
 import { COMMANDS, type Command, type Envelope, type FoundRecovery } from "../../../src/state-machine/command.ts";
 import {
   canBatch,
@@ -191,6 +191,15 @@ describe("the proposer", () => {
       }),
       { seed },
     );
+  });
+
+  test("keeps no second copy of a large value, in any branch of a transaction", () => {
+    const large: RequestOp = { kind: "put", key: bytes("k"), value: new Uint8Array(LARGE_VALUE) };
+    const inner: TxnRequest = { kind: "txn", compare: [], success: [], failure: [large] };
+    const sent = Uint8Array.from(encodeRequest({ kind: "txn", compare: [], success: [inner], failure: [] }));
+    const { data, envelope } = prepareEnvelope(envelopeOf(decodeRequest(sent) as TxnRequest), new Slab(), sent);
+    const [nested] = (envelope.command as TxnRequest).success as TxnRequest[];
+    expect((nested!.failure[0] as PutRequest).value.buffer).toBe(data.buffer);
   });
 
   test("does not take a client's bytes with a field that only commands have", () => {
