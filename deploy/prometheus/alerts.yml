@@ -105,7 +105,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has used more than 80 % of its quota"
-          action: Delete keys and compact, or raise quotaBackendBytes. A full store rejects writes.
+          action: Delete keys and compact, or raise quotaBackendBytes. A full store rejects writes. `quorate tree` shows which keys there are. If queues have filled the store, remove jobs with `quorate queue clear`, the held ones first.
 
       - alert: QuorateApplyStalled
         expr: quorate_apply_lag_seconds > 5
@@ -120,7 +120,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the data uses more than 80 % of its memory quota on {{ $labels.instance }}"
-          action: Delete keys and compact, or give the member more memory. At the limit it rejects writes.
+          action: Delete keys and compact, or give the member more memory. At the limit it rejects writes. `quorate tree` shows which keys there are. If queues have filled the store, remove jobs with `quorate queue clear`, the held ones first.
 
       - alert: QuorateEventLoopLag
         expr: quorate_event_loop_delay_p99_seconds > 0.1

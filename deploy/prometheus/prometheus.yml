@@ -1,5 +1,5 @@
 # The scrape configuration for a cluster. Copy the parts into your own file, with your own hosts.
-rule_files: [alerts.yml]
+rule_files: [alerts.yml, queue-alerts.yml]
 
 scrape_configs:
   # The alerts look for "quorate" in the name of the job.

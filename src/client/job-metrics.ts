@@ -14,7 +14,8 @@ export interface QueueMetrics extends Record<keyof typeof COUNTERS, number> {
   observeWait(ms: number): void;
 }
 
-const labelOf = (queue: string): string => `queue="${queue.replace(/[\\"]/g, "\\$&").replaceAll("\n", "\\n")}"`;
+export const queueLabel = (queue: string): string =>
+  `queue="${queue.replace(/[\\"]/g, "\\$&").replaceAll("\n", "\\n")}"`;
 
 export class JobMetrics {
   readonly #queues = new Map<string, QueueMetrics>();
@@ -23,7 +24,7 @@ export class JobMetrics {
     "how long a job was due before it started",
     // From 4 ms to over an hour.
     exponentialBuckets(0.004, 4, 11),
-    labelOf,
+    queueLabel,
   );
 
   of(name: string): QueueMetrics {
@@ -37,7 +38,7 @@ export class JobMetrics {
   text(): string {
     const counters = Object.entries(COUNTERS).map(([field, [name, help]]) => {
       const samples = [...this.#queues].map(
-        ([queue, metrics]): Sample => [labelOf(queue), metrics[field as keyof typeof COUNTERS]],
+        ([queue, metrics]): Sample => [queueLabel(queue), metrics[field as keyof typeof COUNTERS]],
       );
       return metric("counter", name, help, samples);
     });

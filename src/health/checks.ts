@@ -204,7 +204,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     severity: "critical",
     limit: 0.8,
     text: "{member} has used more than 80 % of its quota",
-    action: "Delete keys and compact, or raise quotaBackendBytes. A full store rejects writes.",
+    action:
+      "Delete keys and compact, or raise quotaBackendBytes. A full store rejects writes. `quorate tree` shows which keys there are. If queues have filled the store, remove jobs with `quorate queue clear`, the held ones first.",
     find: each(
       (now, limit) => now.noSpaceAlarm === 1 || isAbove(now.dbSizeInUseBytes, now.quotaBackendBytes, limit),
       (_, { revision }) => `quorate compaction ${revision}`,
@@ -215,7 +216,8 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     severity: "critical",
     limit: 0.8,
     text: "the data uses more than 80 % of its memory quota on {member}",
-    action: "Delete keys and compact, or give the member more memory. At the limit it rejects writes.",
+    action:
+      "Delete keys and compact, or give the member more memory. At the limit it rejects writes. `quorate tree` shows which keys there are. If queues have filled the store, remove jobs with `quorate queue clear`, the held ones first.",
     find: each(
       (now, limit) => isAbove(now.indexBytes, now.indexQuotaBytes, limit),
       (_, { revision }) => `quorate compaction ${revision}`,

@@ -27,6 +27,7 @@ const PAGES = [
   "README.md",
   ...GUIDES.map((name) => `docs/guide/${name}`),
   "docs/operations/configuration.md",
+  "docs/operations/queues.md",
   "docs/operations/upgrades-and-membership.md",
   "docs/reference/simulation.md",
   "docs/internals/raft.md",

@@ -1,23 +1,40 @@
-/** `quorate queue`: shows a job queue, and retries or removes its failed jobs. */
-import type { FailedJob } from "../../concurrency/queue/job.ts";
+/** `quorate queue`: shows the jobs of a queue, and retries or removes them. */
+import { Option } from "commander";
+import { escapeControls } from "../../base/printable.ts";
+import type { ClearOptions, JobState, StoredJob } from "../../concurrency/queue/job.ts";
 import type { Queue } from "../../concurrency/queue/queue.ts";
 import { fail } from "../exit.ts";
-import { type CallLimits, type Globals, type QuorateCommand, withClient } from "../globals.ts";
+import { type CallLimits, type Globals, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
 
 const NAME = "the name of the queue, with the prefix of its namespace";
+const STATES: readonly JobState[] = ["ready", "delayed", "held", "running", "failed"];
 const ACTIONS = {
-  retry: { description: "make failed jobs ready again", done: "retried" },
-  remove: { description: "delete failed jobs", done: "removed" },
+  retry: {
+    description: "make failed or delayed jobs ready",
+    done: "retried",
+    whySkipped: "a skipped job is held, running or gone, or it has failed and another job in the queue has its id",
+  },
+  remove: {
+    description: "delete failed or waiting jobs",
+    done: "removed",
+    whySkipped: "a skipped job is running or gone",
+  },
 } as const;
+
+interface ListOptions {
+  readonly state?: JobState;
+  readonly group?: string;
+  readonly limit?: number;
+}
 
 export function registerQueue(program: QuorateCommand): void {
   const command = program
-    .subcommand("queue", "show a job queue, and retry or remove its failed jobs")
+    .subcommand("queue", "show the jobs of a queue, and retry or remove them")
     .examples("$ quorate queue counts queues/mail", "$ quorate queue retry queues/mail --all");
+  const subcommand = (name: string, description: string) =>
+    command.subcommand(name, description).argument("<name>", NAME);
 
-  command
-    .subcommand("counts", "count the ready, delayed, running and failed jobs")
-    .argument("<name>", NAME)
+  subcommand("counts", "count the jobs of each state, and the workers")
     .examples("$ quorate queue counts queues/mail")
     .run((globals, name: string) =>
       withQueue(globals, name, async (queue, call) => {
@@ -27,52 +44,97 @@ export function registerQueue(program: QuorateCommand): void {
       }),
     );
 
-  command
-    .subcommand("failed", "list the failed jobs, oldest first")
-    .argument("<name>", NAME)
+  subcommand("list", "list the jobs, one state after the other")
+    .addOption(new Option("--state <state>", "only the jobs in this state").choices(STATES))
+    .option("--group <group>", "only the jobs of this group")
+    .option("--limit <n>", "at most this many jobs", wholeNumber(1))
+    .examples("$ quorate queue list queues/mail --state held --group ada --limit 10")
+    .run((globals, name: string, options: ListOptions) => list(globals, name, options));
+
+  subcommand("failed", "list the failed jobs, oldest first")
     .examples("$ quorate queue failed queues/mail")
-    .run((globals, name: string) =>
-      withQueue(globals, name, async (queue, call) => {
-        for await (const job of queue.failed(call)) printLine(globals, job, failedText(job));
-      }),
+    .run((globals, name: string) => list(globals, name, { state: "failed" }));
+
+  subcommand("get", "show a job")
+    .argument("<id>", "the id of the job")
+    .examples("$ quorate queue get queues/mail invoice-7")
+    .run((globals, name: string, id: string) =>
+      withQueue(globals, name, async (queue, call) =>
+        printJob(globals, (await queue.get(id, { scanFailed: true, ...call })) ?? failAtMissing([id])),
+      ),
     );
 
   for (const action of ["retry", "remove"] as const) {
-    command
-      .subcommand(action, ACTIONS[action].description)
-      .argument("<name>", NAME)
+    subcommand(action, ACTIONS[action].description)
       .argument("[ids...]", "the ids of the jobs")
       .option("--all", `${action} all failed jobs`)
       .examples(`$ quorate queue ${action} queues/mail invoice-7`, `$ quorate queue ${action} queues/mail --all`)
       .run((globals, name: string, ids: readonly string[], { all = false }: { readonly all?: boolean }) => {
         if (all === ids.length > 0) fail("badArguments", "give either the ids of jobs, or --all");
-        return withQueue(globals, name, (queue, call) => applyToFailed(globals, queue, call, action, ids));
+        return withQueue(globals, name, (queue, call) => apply(globals, queue, call, action, ids));
       });
   }
+
+  subcommand("clear", "delete the jobs of a state or of a group, also in a full store")
+    .addOption(new Option("--state <state>", "the jobs in this state").choices(STATES.filter((s) => s !== "running")))
+    .option("--group <group>", "the jobs of this group. Without --state, all that are waiting")
+    .examples("$ quorate queue clear queues/mail --group ada", "$ quorate queue clear queues/mail --state delayed")
+    .run((globals, name: string, { state, group }: ClearOptions) => {
+      if (state === undefined && group === undefined) fail("badArguments", "give --state, --group, or both");
+      return withQueue(globals, name, async (queue, call) => {
+        const removed = await queue.clear({ state, group, ...call });
+        printLine(globals, { removed }, `removed: ${removed}`);
+      });
+    });
 }
 
-/** Without ids, applies the action to all failed jobs. */
-async function applyToFailed(
+function list(globals: Globals, name: string, { state, group, limit = Infinity }: ListOptions): Promise<void> {
+  return withQueue(globals, name, async (queue, call) => {
+    let left = limit;
+    for (const each of state === undefined ? STATES : [state]) {
+      for await (const job of queue.jobs({ state: each, group, ...call })) {
+        printJob(globals, job);
+        if (--left === 0) return;
+      }
+    }
+  });
+}
+
+/**
+ * Without ids, applies the action to all failed jobs. If a failed job and a waiting one have the same id, the id means
+ * the failed one, so that a cleanup of failed jobs cancels no new work.
+ */
+async function apply(
   globals: Globals,
   queue: Queue,
   call: CallLimits,
   action: keyof typeof ACTIONS,
   ids: readonly string[],
 ): Promise<void> {
-  const [wanted, missing, { done }] = [new Set(ids), new Set(ids), ACTIONS[action]];
+  const [wanted, hasFailed, { done, whySkipped }] = [new Set(ids), new Set<string>(), ACTIONS[action]];
   let skipped = 0;
-  for await (const job of queue.failed(call)) {
-    const { id } = job;
-    if (wanted.size > 0 && !wanted.has(id)) continue;
-    missing.delete(id);
+  const applyTo = async (job: StoredJob): Promise<void> => {
     const isDone = await job[action](call);
     if (!isDone) skipped += 1;
-    printLine(globals, { id, [done]: isDone }, `${isDone ? done : "skipped"} ${JSON.stringify(id)}`);
+    printLine(globals, { id: job.id, [done]: isDone }, `${isDone ? done : "skipped"} ${jsonText(job.id)}`);
+  };
+  for await (const job of queue.failed(call)) {
+    if (wanted.has(job.id)) hasFailed.add(job.id);
+    if (wanted.has(job.id) || wanted.size === 0) await applyTo(job);
   }
-  if (missing.size > 0)
-    fail("error", `no failed job has the id ${[...missing].map((id) => JSON.stringify(id)).join(", ")}`);
-  if (skipped > 0)
-    fail("error", "a skipped job is no longer among the failed jobs, or another job with its id is in the queue");
+  const missing: string[] = [];
+  for (const id of wanted) {
+    const job = await queue.get(id, call);
+    if (!hasFailed.has(id)) await (job === undefined ? missing.push(id) : applyTo(job));
+    else if (job !== undefined && action === "remove")
+      process.stderr.write(`warning: another job with the id ${jsonText(id)} is ${job.state}, and was not removed\n`);
+  }
+  if (missing.length > 0) failAtMissing(missing);
+  if (skipped > 0) fail("error", whySkipped);
+}
+
+function failAtMissing(ids: readonly string[]): never {
+  return fail("error", `no job has the id ${ids.map(jsonText).join(", ")}. A finished job is not kept`);
 }
 
 async function withQueue(
@@ -84,17 +146,28 @@ async function withQueue(
   await withClient(globals, (client, call) => use(new Queue(client, name), call));
 }
 
-function printLine({ format }: Globals, json: object, text: string): void {
-  process.stdout.write(`${format === "json" ? JSON.stringify(json) : text}\n`);
+/** A job must not forge lines or control the terminal. JSON alone leaves DEL and the C1 controls as they are. */
+function jsonText(value: unknown): string {
+  return escapeControls(JSON.stringify(value));
 }
 
-/** The texts are quoted, so that a job cannot forge lines or control the terminal. */
-function failedText({ id, failedAt, attempts, error, data }: FailedJob): string {
-  return [
-    JSON.stringify(id),
-    `  failed at: ${new Date(failedAt).toJSON()}`,
-    `  attempts: ${attempts}`,
-    `  error: ${JSON.stringify(error)}`,
-    `  data: ${JSON.stringify(data)}`,
-  ].join("\n");
+function printLine({ format }: Globals, json: object, text: string): void {
+  process.stdout.write(`${format === "json" ? jsonText(json) : text}\n`);
+}
+
+function printJob(globals: Globals, { id, state, group, dueAt, failedAt, attempts, error, data }: StoredJob): void {
+  const line = <T>(name: string, value: T | undefined, text: (value: T) => string): readonly string[] =>
+    value === undefined ? [] : [`  ${name}: ${text(value)}`];
+  const timeText = (time: number): string => new Date(time).toJSON() ?? String(time);
+  const lines = [
+    jsonText(id),
+    ...line("state", state, String),
+    ...line("group", group, jsonText),
+    ...line("due at", dueAt, timeText),
+    ...line("failed at", failedAt, timeText),
+    ...line("attempts", attempts, String),
+    ...line("error", error, jsonText),
+    ...line("data", data, jsonText),
+  ];
+  printLine(globals, { id, state, group, dueAt, failedAt, attempts, error, data }, lines.join("\n"));
 }

@@ -14,7 +14,7 @@ const UNFINISHED_MAX = 1_024;
 export function warnOfFullStore({ client, who }: QueueHost): void {
   const message =
     `the store is full, so jobs of ${who} wait: those of groups, and all jobs of a worker that has started or lost its session since. ` +
-    "To make room, delete keys, remove jobs with `quorate queue`, or raise the quota. `quorate doctor` shows what takes the space";
+    "To make room, delete keys, remove jobs with `quorate queue clear`, or raise the quota. `quorate doctor` says more";
   client.host.warn(message, "no space", who);
 }
 

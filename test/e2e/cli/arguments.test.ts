@@ -35,7 +35,17 @@ test("has exactly these commands", () => {
     ...["cluster", "server", "bootstrap", "recover", "status"],
     ...["put", "get", "tree", "del", "txn", "watch", "compaction"],
     ...["lease grant", "lease revoke", "lease timetolive", "lease list", "lease keep-alive"],
-    ...["lock", "elect", "queue counts", "queue failed", "queue retry", "queue remove"],
+    ...[
+      "lock",
+      "elect",
+      "queue counts",
+      "queue list",
+      "queue failed",
+      "queue get",
+      "queue retry",
+      "queue remove",
+      "queue clear",
+    ],
     ...["member list", "member add", "member replace", "member remove", "member promote", "member update"],
     ...["move-leader", "endpoint status", "endpoint hashkv", "endpoint health", "doctor", "top", "ui"],
     ...["snapshot save", "snapshot list", "snapshot status", "snapshot restore", "diff", "mirror", "check perf"],
@@ -92,7 +102,7 @@ test("the test below covers every command that changes a cluster and prints the 
       "elect",
     ],
     // These print no response of a member. queue.test.ts has their formats.
-    ...["queue counts", "queue failed", "queue retry", "queue remove"],
+    ...["queue counts", "queue list", "queue failed", "queue get", "queue retry", "queue remove", "queue clear"],
     // A promotion needs a second running member. It prints its response as `member update` does.
     ...["member list", "member promote", "move-leader", "endpoint status", "endpoint hashkv", "endpoint health"],
     ...["doctor", "top", "ui", "snapshot save", "snapshot list", "snapshot status", "snapshot restore"],

@@ -1,23 +1,42 @@
 /** `quorate queue`. */
 import { expect, test } from "vitest";
-import { Queue } from "../../../src/index.ts";
+import { JobError, type NodeOptions, Queue, StoreError } from "../../../src/index.ts";
+import { silent } from "../../../src/platform/log.ts";
 import { quorate } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 
-test("queue shows the counts and the failed jobs, and retries or removes them", async () => {
-  const node = await openNode({ listenClientUrl: "ws://127.0.0.1:0" });
+const NONE = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: 0 };
+
+async function setUp(options?: NodeOptions) {
+  const node = await openNode({ log: silent, ...options });
   const client = node.client();
   Object.assign(client.host, { warn() {} });
   const queue = new Queue(client, "queues/mail");
+  const cli = (...args: string[]) => quorate([...args, "--endpoints", node.clientUrl!]);
+  const run = (command: string, ...args: string[]) => cli("queue", command, "queues/mail", ...args);
+  /** Runs the next `count` jobs, which all throw `error`. */
+  async function failNext(count: number, error: Error): Promise<void> {
+    const stop = new AbortController();
+    let left = count;
+    const fail = (): never => {
+      if (--left === 0) stop.abort();
+      throw error;
+    };
+    await queue.work(fail, { attempts: 1, signal: stop.signal });
+  }
+  return { client, queue, cli, run, failNext };
+}
+
+const linesOf = (stdout: string): Record<string, unknown>[] =>
+  stdout
+    .trimEnd()
+    .split("\n")
+    .map((line) => JSON.parse(line));
+
+test("queue shows the counts and the failed jobs, and retries or removes them", async () => {
+  const { queue, run, failNext } = await setUp();
   for (const id of ["a", "b", "c"]) await queue.add({ to: id }, { id });
-  const stop = new AbortController();
-  const fail = ({ id }: { readonly id: string }): never => {
-    if (id === "c") stop.abort();
-    throw new Error("no\n\u001b[2Jaddress");
-  };
-  await queue.work(fail, { attempts: 1, signal: stop.signal });
-  const run = (command: string, ...args: string[]) =>
-    quorate(["queue", command, "queues/mail", ...args, "--endpoints", node.clientUrl!]);
+  await failNext(3, new Error("no\n\u001b[2Jaddress"));
 
   const [counts, text, json, neither] = await Promise.all([
     run("counts"),
@@ -25,10 +44,11 @@ test("queue shows the counts and the failed jobs, and retries or removes them", 
     run("failed", "-w", "json"),
     run("remove"),
   ]);
-  expect(counts.stdout).toBe("ready: 0\ndelayed: 0\nrunning: 0\nfailed: 3\n");
+  expect(counts.stdout).toBe("ready: 0\ndelayed: 0\nheld: 0\nrunning: 0\nfailed: 3\nworkers: 0\n");
   expect(text.stdout).toContain('  attempts: 1\n  error: "no\\n\\u001b[2Jaddress"\n  data: {"to":"a"}\n"b"\n');
   expect(JSON.parse(json.stdout.split("\n")[0]!)).toEqual({
     id: "a",
+    state: "failed",
     data: { to: "a" },
     error: "no\n\u001b[2Jaddress",
     attempts: 1,
@@ -41,10 +61,83 @@ test("queue shows the counts and the failed jobs, and retries or removes them", 
   await queue.add(0, { id: "c" });
   const retried = await run("retry", "--all", "-w", "json");
   expect(retried).toMatchObject({ code: 1, stdout: '{"id":"b","retried":true}\n{"id":"c","retried":false}\n' });
-  expect(JSON.parse((await run("counts", "-w", "json")).stdout)).toEqual({
-    ready: 2,
-    delayed: 0,
-    running: 0,
-    failed: 1,
-  });
+  expect(JSON.parse((await run("counts", "-w", "json")).stdout)).toEqual({ ...NONE, ready: 2, failed: 1 });
+
+  // A cleanup of failed jobs cancels no new job with the same id.
+  expect(await run("remove", "c")).toMatchObject({ code: 0, stderr: expect.stringContaining('"c" is ready') });
+  expect(await queue.counts()).toEqual({ ...NONE, ready: 2 });
+});
+
+test("queue lists the jobs of each state, and shows, retries or removes one", async () => {
+  const { queue, run } = await setUp();
+  const [started, end, stop] = [Promise.withResolvers<void>(), Promise.withResolvers<void>(), new AbortController()];
+  await queue.add(1, { id: "first", group: "ada" });
+  const hang = (): Promise<void> => {
+    started.resolve();
+    return end.promise;
+  };
+  const working = queue.work(hang, { signal: stop.signal });
+  await started.promise;
+  for (const id of ["second", "third"]) await queue.add(2, { id, group: "ada" });
+  await queue.add(3, { id: "later", delayMs: 3_600_000 });
+  await queue.add(4, { id: "now" });
+
+  const [all, some, later, missing] = await Promise.all([
+    run("list", "-w", "json"),
+    run("list", "--state", "held", "--group", "ada", "--limit", "1"),
+    run("get", "later"),
+    run("get", "x"),
+  ]);
+  expect(linesOf(all.stdout).map(({ id, state }) => `${id} ${state}`)).toEqual([
+    ...["now ready", "later delayed", "second held", "third held", "first running"],
+  ]);
+  expect(some.stdout).toBe('"second"\n  state: held\n  group: "ada"\n  attempts: 0\n  data: 2\n');
+  expect(later.stdout).toMatch(/^"later"\n {2}state: delayed\n {2}due at: 2\S+Z\n {2}attempts: 0\n {2}data: 3\n$/);
+  expect(missing).toMatchObject({ code: 1, stdout: "", stderr: expect.stringContaining('no job has the id "x"') });
+
+  const [retried, removed] = await Promise.all([run("retry", "later"), run("remove", "second", "first")]);
+  expect(retried).toMatchObject({ code: 0, stdout: 'retried "later"\n' });
+  expect(removed).toMatchObject({ code: 1, stdout: 'removed "second"\nskipped "first"\n' });
+  expect(await queue.counts()).toEqual({ ...NONE, ready: 2, held: 1, running: 1, workers: 1 });
+  stop.abort();
+  end.resolve();
+  await working;
+});
+
+test("queue prints no control character of a job", async () => {
+  const { queue, run, failNext } = await setUp();
+  const text = "a\r\u001b[2J\u007f\u009b31m";
+  await queue.add({ [text]: text }, { id: text, group: text });
+  await failNext(1, new Error(text));
+  const shown = await Promise.all([run("list"), run("get", text, "-w", "json"), run("get", `no ${text}`)]);
+  const removed = await run("remove", text);
+  for (const { stdout, stderr } of [...shown, removed]) {
+    expect(stdout + stderr).toContain(String.raw`a\r\u001b[2J\u007f\u009b31m`);
+    expect(stdout + stderr).not.toMatch(/[^\P{Cc}\n]/u);
+  }
+  expect(JSON.parse(shown[1].stdout)).toMatchObject({ id: text, group: text, error: text, data: { [text]: text } });
+});
+
+test("doctor says how to make room in a store that groups have filled, and that works", async () => {
+  const { client, queue, cli, run, failNext } = await setUp({ quotaBackendBytes: 2_000_000 });
+  const groups = ["ada", "bob"];
+  for (const group of [...groups, ...groups]) await queue.add(0, { group });
+  await failNext(2, new JobError("HTTP 429", { retryAfterMs: 3_600_000 }));
+  await queue.add(0, { id: "plain" });
+  const fill = async (): Promise<void> => {
+    for (let i = 0; i < 1_000; i++) await queue.add("x".repeat(20_000), { group: "bob" });
+  };
+  await expect(fill()).rejects.toSatisfy((error) => StoreError.is(error, "NO_SPACE"));
+
+  const [doctor, heads, neither] = await Promise.all([cli("doctor"), run("clear", "--state", "delayed"), run("clear")]);
+  expect(doctor.stdout).toMatch(/queue\s+clear/);
+  expect(heads).toMatchObject({ code: 1, stderr: expect.stringContaining("held jobs first") });
+  expect(neither).toMatchObject({ code: 128, stderr: expect.stringContaining("--state, --group") });
+  expect(await run("remove", "plain")).toMatchObject({ code: 0 });
+  expect(await run("clear", "--group", "ada")).toMatchObject({ code: 0, stdout: "removed: 2\n" });
+  const { held } = await queue.counts();
+  expect(linesOf((await run("clear", "--state", "held", "-w", "json")).stdout)).toEqual([{ removed: held }]);
+  expect(await run("clear", "--state", "delayed")).toMatchObject({ code: 0, stdout: "removed: 1\n" });
+  expect((await client.get("queues/", { prefix: true, keysOnly: true })).kvs).toEqual([]);
+  await expect.poll(() => queue.add(0), { timeout: 60_000 }).toMatchObject({ added: true });
 });

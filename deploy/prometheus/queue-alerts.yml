@@ -1,0 +1,37 @@
+# Alerts for job queues. The application must serve `queueMetrics()`: see docs/operations/queues.md.
+# Each of its replicas reports the same numbers, so the rules take the maximum.
+groups:
+  - name: quorate-queues
+    rules:
+      - alert: QuorateJobsFailed
+        expr: max by (job, queue) (quorate_queue_jobs{state="failed"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.queue }} has {{ $value }} failed jobs"
+          action: "`quorate queue failed` shows their errors. Fix the cause, and then retry or remove them."
+
+      - alert: QuorateJobsWaitLong
+        expr: max by (job, queue) (quorate_queue_ready_age_seconds) > 600
+        labels: { severity: warning }
+        annotations:
+          summary: "a job of {{ $labels.queue }} has waited more than ten minutes for a worker"
+          action: Look for hung jobs with `quorate queue list --state running`, and for a full store. Otherwise add workers, or raise their concurrency.
+
+      - alert: QuorateJobsWithoutWorker
+        # Without a worker, the new jobs of a group stay held, and those of a crashed worker stay running.
+        expr: |
+          max by (job, queue) (quorate_queue_jobs{state=~"ready|held|running"}) > 0
+            and max by (job, queue) (quorate_queue_workers) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.queue }} has jobs, but no worker"
+          action: Start a worker, and check the name of its queue. In a full store, a worker cannot register, so run `quorate doctor`.
+
+      - alert: QuorateQueueUnreadable
+        expr: max by (job, queue) (quorate_queue_up) == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "no replica can read {{ $labels.queue }}, so its other alerts cannot fire"
+          action: The application's warnings say why. Check the cluster with `quorate doctor`, and the permissions of the application's user.

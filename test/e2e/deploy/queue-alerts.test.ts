@@ -1,0 +1,72 @@
+/** `promtool` evaluates the alerts for job queues on what `queueMetrics` reports of simulated queues. */
+import { spawnSync } from "node:child_process";
+import { resolve } from "node:path";
+import { expect, test } from "vitest";
+import { Queue, queueMetrics } from "../../../src/index.ts";
+import { openQueues, untilAborted } from "../../support/queues.ts";
+import { hasPromtool, Scrapes } from "../../support/scrapes.ts";
+
+const RULES = resolve("deploy/prometheus/queue-alerts.yml");
+
+type Queues = Awaited<ReturnType<typeof openQueues>>;
+type Process = Awaited<ReturnType<Queues["start"]>>;
+
+const SCENARIOS: readonly (readonly [string, readonly string[], (queues: Queues, web: Process) => unknown])[] = [
+  ["an empty queue without a worker", [], () => {}],
+  ["a job that is due in an hour", [], ({ stage, queue }) => stage.settle(queue.add(0, { delayMs: 3_600_000 }))],
+  [
+    "a backlog whose workers are away for three minutes",
+    [],
+    ({ add }, web) => {
+      void web.sleep(180_000).then(() => web.work());
+      return add("a", "b");
+    },
+  ],
+  [
+    "a failed job",
+    ["QuorateJobsFailed"],
+    ({ add }, web) => {
+      web.work(() => Promise.reject(new Error("boom")), { attempts: 1 });
+      return add("a");
+    },
+  ],
+  [
+    "a job behind a hung one",
+    ["QuorateJobsWaitLong"],
+    ({ add }, web) => {
+      web.work(untilAborted, { ttl: 60 });
+      return add("a", "b");
+    },
+  ],
+  [
+    "a group without a worker",
+    ["QuorateJobsWithoutWorker"],
+    ({ stage, queue }) => stage.settle(queue.add(0, { group: "ada" })),
+  ],
+  ["a replica that is cut off", ["QuorateQueueUnreadable"], (_, web) => web.disconnect()],
+];
+
+test.skipIf(!hasPromtool).each(SCENARIOS)("%s fires %j", async (_, firing, cause) => {
+  const queues = await openQueues();
+  const [web, scrapes] = [await queues.start(), new Scrapes([RULES])];
+  await cause(queues, web);
+  for (let minute = 0; minute < 13; minute++) {
+    scrapes.add(new Map([["web", await queues.stage.settle(queueMetrics(web.client, ["q"]))]]));
+    await queues.runFor(60_000);
+  }
+  scrapes.check(firing, "");
+});
+
+test.skipIf(!hasPromtool)("promtool accepts the metrics of several queues, whatever their names are", async () => {
+  const { stage, client } = await openQueues();
+  const [tenant, name] = [client.namespace("ada/"), 'a"\\\nb'];
+  await stage.settle(new Queue(tenant, name).add(0));
+  const input = await stage.settle(queueMetrics(tenant, [name, "other", name]));
+  expect(input.split("\n").filter((line) => line.includes('state="ready"'))).toEqual([
+    String.raw`quorate_queue_jobs{queue="ada/a\"\\\nb",state="ready"} 1`,
+    'quorate_queue_jobs{queue="ada/other",state="ready"} 0',
+  ]);
+  expect(spawnSync("promtool", ["check", "metrics"], { input, encoding: "utf8" })).toMatchObject({ status: 0 });
+  for (const bad of [[""], [1], "q"] as never[])
+    expect(await stage.failure(queueMetrics(client, bad))).toMatchObject({ code: "INVALID_REQUEST" });
+});
