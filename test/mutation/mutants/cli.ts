@@ -77,6 +77,24 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     "is extended when the mirror stops",
   ),
   mirror(
+    "syncs-jobs-by-key",
+    "a sync writes the jobs of a group in the order of their clocks",
+    { in: "Replication.sync", find: "jobs.sort(compareJobs)", replace: "jobs" },
+    "keep their order in a sync",
+  ),
+  mirror(
+    "batch-reorders-jobs",
+    "jobs that share a batch run in the order of their clocks",
+    { in: "MirrorWriter.add", find: "this.#jobs.wouldReorder(changes)", replace: "false" },
+    "several adds share a write",
+  ),
+  mirror(
+    "split-reorders-jobs",
+    "the jobs of a split transaction run in the order of its operations",
+    { in: "withJobsLast", find: "jobs.sort((a, b) => compareJobs(a.source!, b.source!))", replace: "jobs" },
+    "a transaction is split",
+  ),
+  mirror(
     "replaces-lock",
     "a sync deletes the key of a held lock",
     { in: "Replication.sync", find: "if (isQueueKey(to)) continue;", replace: "" },
