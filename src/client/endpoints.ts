@@ -15,6 +15,7 @@ import { usableClientUrls } from "../transport/member-addresses.ts";
 import { endpointUrl } from "./addresses.ts";
 import type { ClientObserver } from "./events.ts";
 import { MAX_SAME_MEMBER_DIALS, Redialer } from "./redial.ts";
+import { isOldAuthRevision } from "./retry.ts";
 import type { Route } from "./route.ts";
 
 /** Opens a channel to one endpoint. Rejects with `StoreError`. */
@@ -501,7 +502,7 @@ const RETRYABLE_AUTH_ERRORS: ReadonlySet<ErrorCode> = new Set([
 
 /** Whether a member was reached, but cannot authenticate the user yet. */
 export function isRetryableAuthError(error: unknown): boolean {
-  return StoreError.is(error) && RETRYABLE_AUTH_ERRORS.has(error.code);
+  return StoreError.is(error) && (RETRYABLE_AUTH_ERRORS.has(error.code) || isOldAuthRevision(error));
 }
 
 /** Whether a later connection attempt may succeed. False, for example, if the member has another protocol version. */
@@ -511,7 +512,7 @@ export function mayReconnect(error: unknown): boolean {
 
 /** All members would reject the same password. A token is different: another member may accept it. */
 function isWrongPassword(error: unknown): boolean {
-  return StoreError.is(error, "UNAUTHENTICATED") && !mustReauthenticate(error.message);
+  return StoreError.is(error, "UNAUTHENTICATED") && !mustReauthenticate(error.message) && !isOldAuthRevision(error);
 }
 
 /**

@@ -6,6 +6,7 @@
 import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { isBacklogged } from "../protocol/channel.ts";
+import { OLD_AUTH_REVISION } from "../protocol/identity.ts";
 import { isSerializableTxn, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
@@ -48,6 +49,11 @@ export function isWrongMember(error: unknown): boolean {
  */
 export function isUnsupported(error: unknown): boolean {
   return StoreError.is(error, "NOT_SUPPORTED_BY_ETCD") && error.outcome === "rejected";
+}
+
+/** Whether etcd has rejected the request only because its users or roles have changed meanwhile, perhaps those of others. */
+export function isOldAuthRevision(error: unknown): boolean {
+  return StoreError.is(error, "UNAUTHENTICATED") && error.message === OLD_AUTH_REVISION;
 }
 
 /** Whether the sender of this request falls back to other requests if the cluster does not support it. */
@@ -103,7 +109,8 @@ export function mayRetry(request: Request, error: unknown, rejections: number, m
 /** Whether a retry may succeed, on this member or another. */
 function isRetryable(error: StoreError, rejections: number, members: number): boolean {
   if (WRONG_MEMBER.has(error.code)) return rejections < members;
-  return TRANSIENT.has(error.code) || isBacklogged(error) || (members > 0 && MEMBER_FAILURES.has(error.code));
+  if (isBacklogged(error) || isOldAuthRevision(error)) return true;
+  return TRANSIENT.has(error.code) || (members > 0 && MEMBER_FAILURES.has(error.code));
 }
 
 /**

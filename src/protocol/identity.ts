@@ -37,6 +37,8 @@ export type SecretSource = () => string | Promise<string>;
 /** etcd's error messages. A client that receives one of them reauthenticates. */
 export const USER_EMPTY = "etcdserver: user name is empty";
 export const INVALID_AUTH_TOKEN = "etcdserver: invalid auth token";
+/** Only etcd says this: some user or role has changed since the token was issued, or since the request arrived. */
+export const OLD_AUTH_REVISION = "etcdserver: revision of auth store is old";
 
 /** Whether the client must reauthenticate. `text` is an error message, or the cancel reason of a watch. */
 export function mustReauthenticate(text: string): boolean {

@@ -3,7 +3,7 @@
  * error messages.
  */
 import { ERRORS, type ErrorCode, type Status, StoreError } from "../../base/errors.ts";
-import { INVALID_AUTH_TOKEN, USER_EMPTY } from "../identity.ts";
+import { INVALID_AUTH_TOKEN, OLD_AUTH_REVISION, USER_EMPTY } from "../identity.ts";
 import { ruleOf } from "../request-table.ts";
 import type { QueueRequest, Request } from "../requests.ts";
 
@@ -107,9 +107,7 @@ export function grpcErrorOf(error: unknown, request?: Request): GrpcError {
   return new GrpcError(code, message);
 }
 
-/** The auth token is older than the last change to users and roles. */
-const OLD_TOKEN = "etcdserver: revision of auth store is old";
-const TOKEN_ERRORS: readonly string[] = [INVALID_AUTH_TOKEN, OLD_TOKEN, USER_EMPTY];
+const TOKEN_ERRORS: readonly string[] = [INVALID_AUTH_TOKEN, OLD_AUTH_REVISION, USER_EMPTY];
 
 /** Whether the client must authenticate again. */
 export function isTokenExpired(error: unknown): boolean {
@@ -132,10 +130,14 @@ const codeByStatus: Readonly<Record<number, ErrorCode>> = {
   [GRPC.UNIMPLEMENTED]: "NOT_SUPPORTED_BY_ETCD",
 };
 
+/** etcd's Raft has not taken the write, usually because the leader is transferring its leadership. The status is `UNKNOWN`. */
+const PROPOSAL_DROPPED = "raft proposal dropped";
+
 /** Error codes by message prefix, for errors whose full message is not known here. */
 const CODE_BY_PREFIX: readonly (readonly [string, ErrorCode])[] = [
   [ERRORS.TIMEOUT.message, "TIMEOUT"],
   [ERRORS.TLS_FAILED.message, "TLS_FAILED"],
+  [PROPOSAL_DROPPED, "LEADER_CHANGED"],
   ["etcdserver: authentication failed", "UNAUTHENTICATED"],
   ...TOKEN_ERRORS.map((text) => [text, "UNAUTHENTICATED"] as const),
   // gRPC itself rejects a request that is far above the limit.
@@ -174,7 +176,8 @@ const REJECTED_CODES: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
 export function errorOf(code: number, received: string): StoreError {
   const message = received === GO_DEADLINE ? ERRORS.DEADLINE_EXCEEDED.message : received;
   const known = codeByMessage.get(message) ?? CODE_BY_PREFIX.find(([beginning]) => message.startsWith(beginning))?.[1];
-  const isRejected = REJECTED_STATUSES.includes(code) || REJECTED_CODES.has(known) || message === NEVER_PROPOSED;
+  const isUnproposed = message === NEVER_PROPOSED || message === PROPOSAL_DROPPED;
+  const isRejected = REJECTED_STATUSES.includes(code) || REJECTED_CODES.has(known) || isUnproposed;
   const outcome = known === "RESULT_TOO_LARGE" ? "applied" : isRejected ? "rejected" : "unknown";
   return new StoreError(known ?? codeByStatus[code] ?? "INTERNAL", { message, outcome });
 }
