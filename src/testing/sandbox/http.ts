@@ -5,6 +5,7 @@
  */
 import dns from "node:dns";
 import http from "node:http";
+import https from "node:https";
 import net from "node:net";
 import { Duplex } from "node:stream";
 import { clearTimeout, nextTick, setImmediate, setTimeout } from "../../platform/node/real-time.ts";
@@ -20,6 +21,8 @@ export interface Sink {
 export interface HttpHost {
   /** Throws an error with the code "EADDRINUSE". With port 0, it takes a free one. */
   listen(port: number, accept: (out: Sink, from: string) => Sink): Listening;
+  /** Whether requests to this host stay in the simulation. */
+  isMachine(hostname: string): boolean;
   /** Returns undefined if the request should go to the real network. */
   dial(hostname: string, port: number, socket: Sink): Sink | undefined;
 }
@@ -162,6 +165,23 @@ function addRequest(
   }
   socket.once("free", () => socket.destroy()).setTimeout(timeout ?? 0);
   return request.onSocket(socket as unknown as net.Socket);
+}
+
+/**
+ * With `NODE_USE_ENV_PROXY`, the constructor of a request rewrites it for its agent's proxy, before `addRequest`. It sets
+ * the host first. So at that moment, a request to a machine gets an agent without a proxy. Returns a function that undoes this.
+ */
+export function bypassProxies(currentHost: () => NetworkHost | undefined): () => void {
+  const { prototype } = http.ClientRequest;
+  function set(this: { agent?: { readonly options?: http.AgentOptions } }, value: string): void {
+    Object.defineProperty(this, "host", { value, configurable: true, enumerable: true, writable: true });
+    const { agent } = this;
+    if (agent?.options?.proxyEnv === undefined || agent instanceof https.Agent) return;
+    if (currentHost()?.http.isMachine(value))
+      this.agent = new http.Agent({ ...agent.options, proxyEnv: undefined }) as object;
+  }
+  Object.defineProperty(prototype, "host", { set, configurable: true });
+  return () => void Reflect.deleteProperty(prototype, "host");
 }
 
 function connect(host: NetworkHost, args: unknown[], real: () => unknown, socket: net.Socket): unknown {

@@ -22,7 +22,7 @@ import { clearTimeout, nextTick, setImmediate } from "../../platform/node/real-t
 import type { Random } from "../../platform/random.ts";
 import { nodeCall } from "./call-site.ts";
 import { Globals } from "./globals.ts";
-import { NETWORK_PATCHES, type NetworkHost } from "./http.ts";
+import { bypassProxies, NETWORK_PATCHES, type NetworkHost } from "./http.ts";
 
 /** What a simulated machine provides to the code that runs on it. */
 export interface SandboxHost extends NetworkHost {
@@ -59,8 +59,8 @@ interface NodeTimeout extends NodeJS.Timeout {
   readonly _destroyed: boolean;
 }
 
-interface NodeImmediate {
-  _onImmediate: ((...args: unknown[]) => void) | null;
+interface NodeImmediate extends Omit<NodeJS.Immediate, "_onImmediate"> {
+  _onImmediate: ((...args: unknown[]) => void) | null | undefined;
   readonly _argv: unknown[] | undefined;
 }
 
@@ -83,7 +83,8 @@ const REAL_IO: readonly (readonly [RegExp, string])[] = [
 ];
 
 const current = new AsyncLocalStorage<Sandbox | undefined>();
-const clearedImmediates = new WeakSet<object>();
+/** Those that were cleared, or whose simulated run has begun. */
+const endedImmediates = new WeakSet<object>();
 
 /** The code of one simulated process. */
 export class Sandbox {
@@ -160,19 +161,33 @@ export class Sandbox {
     this.#timeouts.push(timeout);
   }
 
+  /** The real immediate runs when it likes, before or after the simulated one. The application must not see a difference. */
   adoptImmediate(immediate: NodeImmediate): void {
-    const callback = immediate._onImmediate;
+    const { _onImmediate: callback, _argv: args = [] } = immediate;
     const context = new AsyncResource("SimulatedTimer");
     let hasRealRun = false;
     immediate._onImmediate = () => {
       hasRealRun = true;
     };
-    // Node.js resets the callback when the immediate is cleared, and also when it has run.
-    const isActive = (): boolean =>
-      !clearedImmediates.has(immediate) && (hasRealRun || immediate._onImmediate !== null);
+    // Node.js resets the callback and its arguments when the immediate is cleared, and also when it has run.
+    const isActive = (): boolean => !endedImmediates.has(immediate) && (hasRealRun || Boolean(immediate._onImmediate));
     const fire = (): void => {
-      if (isActive()) context.runInAsyncScope(() => callback?.apply(immediate, immediate._argv ?? []));
+      if (!isActive()) return;
+      endedImmediates.add(immediate);
+      context.runInAsyncScope(() => callback?.apply(immediate, args));
     };
+    let hasRef = true;
+    const { ref, unref } = immediate;
+    const setRef = (value: boolean) => (): unknown => {
+      hasRef = value;
+      return (value ? ref : unref).call(immediate);
+    };
+    Object.assign(immediate, {
+      ref: setRef(true),
+      unref: setRef(false),
+      hasRef: () => hasRef && isActive(),
+      [Symbol.dispose]: () => void endedImmediates.add(immediate),
+    });
     this.host.after(IMMEDIATE_MS, fire, isActive);
   }
 }
@@ -288,7 +303,7 @@ function patchTime(): (() => void)[] {
   });
   const nanoseconds = (host: SandboxHost): number => Math.floor(host.now() * 1e6);
   const clear: Simulated = (_, [immediate], real) => {
-    if (typeof immediate === "object" && immediate !== null) clearedImmediates.add(immediate);
+    if (typeof immediate === "object" && immediate !== null) endedImmediates.add(immediate);
     return real();
   };
   return [
@@ -613,7 +628,7 @@ export async function withSandboxes<T>(work: () => Promise<T>): Promise<T> {
   if (current.getStore() !== undefined) throw badConfig("simulate() cannot run inside a simulation");
   if (users++ === 0) {
     undo = [...patchTime(), ...patchRandomness(), ...patchProcess(), ...patchOutput(), ...patchSideEffects()];
-    undo.push(...patchFileReads(), ...patchEventLoop());
+    undo.push(...patchFileReads(), ...patchEventLoop(), bypassProxies(currentHost));
     for (const [owner, name, simulated] of NETWORK_PATCHES) if (name in owner) undo.push(patch(owner, name, simulated));
     syncBuiltinESMExports();
     hook.enable();

@@ -48,6 +48,7 @@ export class HttpNetwork {
   hostOf(process: Process): HttpHost {
     return {
       listen: (port, accept) => this.#listen(process, port, accept),
+      isMachine: (hostname) => this.#targetsOf(process, hostname.toLowerCase()).length > 0,
       dial: (hostname, port, socket) => this.#dial(process, hostname.toLowerCase(), port, socket),
     };
   }
@@ -134,12 +135,16 @@ export class HttpNetwork {
     return server;
   }
 
-  #dial(process: Process, hostname: string, port: number, socket: Sink): Sink | undefined {
-    const { journal, declared } = this.#owner;
-    const { clock, network } = process.booted;
-    const targets = declared.machines.filter(({ name, group }) =>
+  #targetsOf(process: Process, hostname: string): readonly { readonly name: string; readonly group: string }[] {
+    return this.#owner.declared.machines.filter(({ name, group }) =>
       OWN_HOST.test(hostname) ? name === process.name : [name, group].some((each) => each.toLowerCase() === hostname),
     );
+  }
+
+  #dial(process: Process, hostname: string, port: number, socket: Sink): Sink | undefined {
+    const { journal } = this.#owner;
+    const { clock, network } = process.booted;
+    const targets = this.#targetsOf(process, hostname);
     if (targets.length === 0) return undefined;
     const names = targets.map(({ name }) => name);
     this.#owner.onRequest(process, names);

@@ -3,7 +3,7 @@ import { hasSubscribers, subscribe, unsubscribe } from "node:diagnostics_channel
 import { lookup } from "node:dns";
 import { once } from "node:events";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
-import { Agent, createServer, get, type RequestListener } from "node:http";
+import http, { Agent, createServer, get, type OutgoingHttpHeaders, type RequestListener } from "node:http";
 import { createRequire } from "node:module";
 import { connect as connectTcp } from "node:net";
 import { hostname } from "node:os";
@@ -39,6 +39,34 @@ const call = (listener: RequestListener, user: Program, options: SimulateOptions
   );
 
 describe("HTTP", () => {
+  test("a proxy in the environment changes no request to a machine", async () => {
+    const requests = async (): Promise<unknown[]> => {
+      const seen: unknown[] = [];
+      const send = (headers: OutgoingHttpHeaders | string[]) =>
+        new Promise((resolve) => get("http://web/a/../b?c", { headers }, (response) => resolve(text(response))));
+      await call(
+        (request, response) => response.end(`${seen.push([request.url, request.rawHeaders])}`),
+        async () => {
+          await textOf("http://web/orders");
+          // Node.js serializes the last two in the constructor.
+          for (const headers of [{}, { host: "shop.example" }, { expect: "100-continue" }, ["host", "web"]])
+            await send(headers);
+        },
+      );
+      return seen;
+    };
+    const direct = await requests();
+    expect(direct.length).toBeGreaterThanOrEqual(5);
+    const { globalAgent } = http;
+    onTestFinished(() => {
+      http.globalAgent = globalAgent;
+    });
+    // As `NODE_USE_ENV_PROXY` sets it up.
+    const proxyEnv = { HTTP_PROXY: "http://user:password@127.0.0.1:1" };
+    http.globalAgent = new Agent({ keepAlive: true, timeout: 5_000, proxyEnv });
+    expect(await requests()).toEqual(direct);
+  });
+
   test("fetch and http.get reach a machine or any of its group, once it has started", async () => {
     const seen = new Set<string>();
     const [run] = await call(
