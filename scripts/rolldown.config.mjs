@@ -68,12 +68,20 @@ export const forNode = (commit) => ({
   },
 });
 
+/**
+ * Each bundle for browsers begins with this, so no class can be defined before it. Compilers of `using` fall back to the same
+ * symbols. Constants of our own would change no global, but an application's bundler could then drop no disposable class.
+ */
+const DISPOSE_POLYFILL = ["dispose", "asyncDispose"]
+  .map((name) => `Symbol.${name} ??= Symbol.for("Symbol.${name}");`)
+  .join("\n");
+
 const forBrowsers = (input, output) => ({
   input: at(input),
   platform: "browser",
   resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts") } },
   transform: { target: "es2025" },
-  output: { minify: true, comments: false, ...output },
+  output: { minify: true, comments: false, intro: DISPOSE_POLYFILL, ...output },
 });
 
 /** `quorate/client`. Node.js prints the source line of an uncaught error, so it gets a file that is not minified. */

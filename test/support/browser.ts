@@ -25,7 +25,28 @@ export interface SharedBrowser {
   sleep(isAsleep: boolean): void;
 }
 
-/** One browser for a file's tests. */
+/**
+ * Removes what Safari or Firefox lacked in 2024. `Symbol.dispose` cannot be deleted, so another function with the other
+ * symbols replaces `Symbol`.
+ */
+const BROWSER_OF_2024 = `{
+  const real = Symbol;
+  const kept = Object.entries(Object.getOwnPropertyDescriptors(real)).filter(([name]) => !/dispose/i.test(name));
+  globalThis.Symbol = Object.defineProperties((description) => real(description), Object.fromEntries(kept));
+  const remove = (owner, names) => names.split(" ").forEach((name) => delete owner[name]);
+  remove(Iterator.prototype, "drop every filter find flatMap forEach map reduce some take toArray");
+  remove(globalThis, "AsyncDisposableStack DisposableStack Float16Array Iterator SuppressedError Temporal");
+  remove(Error, "captureStackTrace isError");
+  remove(JSON, "isRawJSON rawJSON");
+  remove(Math, "f16round sumPrecise");
+  remove(Promise, "try");
+  remove(RegExp, "escape");
+  remove(Uint8Array, "fromBase64 fromHex");
+  remove(Uint8Array.prototype, "setFromBase64 setFromHex toBase64 toHex");
+  for (const { prototype } of [Map, WeakMap]) remove(prototype, "getOrInsert getOrInsertComputed");
+}`;
+
+/** One browser for a file's tests. Its pages have only the built-ins of a browser of 2024. */
 export function sharedBrowser(): SharedBrowser {
   let server: BrowserServer;
   let browser: Browser;
@@ -45,6 +66,7 @@ export function sharedBrowser(): SharedBrowser {
     page: async (options) => {
       const page = await browser.newPage(options);
       onTestFinished(() => page.close());
+      await page.context().addInitScript(BROWSER_OF_2024);
       return page;
     },
     // It leads a process group.

@@ -173,6 +173,34 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect(shown.lines).toEqual(["watching", "jobs/1", "jobs/2", "jobs/3", "jobs/4"]);
   });
 
+  test("locks, queues and counters work in a browser without `Symbol.dispose`", async () => {
+    const url = await site();
+    const node = await openNode({ allowedOrigins: [url] });
+    const page = await open(url);
+    const errors: string[] = [];
+    page.on("pageerror", (error) => errors.push(String(error)));
+    expect(await page.evaluate("Symbol.dispose ?? Symbol.asyncDispose")).toBeUndefined();
+    const results = await page.evaluate(`import("./client.mjs").then(async (q) => {
+      const client = await q.connect({ endpoints: "${node.clientUrl}" });
+      const locks = [q.withLock, q.withReadLock, q.withLeadership].map((hold) => hold(client, "locks/a", () => 1));
+      const runs = await Promise.all(locks);
+      await q.initializeOnce(client, "once", () => runs.push(1));
+      await q.stm(client, async () => runs.push(1));
+      await (await q.putEphemeral(client, "present", "")).close();
+      const count = await q.increment(client, "counter");
+      const config = await q.ConfigWatcher.open(client, "counter", (value) => value);
+      const [queue, stop] = [new q.Queue(client, "queues/a"), new AbortController()];
+      await queue.add(1);
+      await queue.work(() => stop.abort(), { signal: stop.signal });
+      const { ready } = await queue.counts();
+      const held = await client.get("locks/", { prefix: true });
+      await client[Symbol.asyncDispose]();
+      return { runs: runs.length, count, configured: config.current, ready, held: held.count };
+    })`);
+    expect(results).toEqual({ runs: 5, count: 1, configured: 1, ready: 0, held: 0 });
+    expect(errors).toEqual([]);
+  });
+
   test("a page from a disallowed origin gets the reason", async () => {
     const node = await openNode();
     const page = await open(await site());

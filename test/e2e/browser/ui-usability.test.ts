@@ -248,16 +248,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     },
   );
 
-  test("every view works in a browser from January 2023", async () => {
+  test("every view works in a browser of 2024", async () => {
     const { node, page } = await open("cluster", { viewport: { width: 1_200, height: 800 } });
-    // Chrome 109 is the last one for Windows Server 2012. These came later.
-    await page.addInitScript(`
-      for (const name of ["toReversed", "toSorted", "toSpliced", "with"]) delete Array.prototype[name];
-      for (const name of ["isWellFormed", "toWellFormed"]) delete String.prototype[name];
-      for (const name of ["difference", "intersection", "isSubsetOf", "union"]) delete Set.prototype[name];
-      delete AbortSignal.any; delete Array.fromAsync; delete Iterator; delete Map.groupBy; delete Object.groupBy;
-      delete Promise.try; delete Promise.withResolvers; delete URL.canParse; delete URL.parse;`);
-    await page.reload();
+    expect(await page.evaluate("Promise.try")).toBeUndefined();
     for (const [part, sign] of [
       ["cluster", "The cluster is available."],
       ["keys/shop/price", "version 1"],
