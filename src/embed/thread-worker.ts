@@ -88,9 +88,10 @@ class MemberWorker {
     process.on("uncaughtException", (cause) => {
       this.#fail(new StoreError("INTERNAL", { outcome: "unknown", cause, message: `quorate: ${messageOf(cause)}` }));
     });
-    this.#port.on("message", (messages: readonly ToWorker[]) => {
+    const receive = (messages: readonly ToWorker[]): void => {
       for (const message of messages) this.#receive(message);
-    });
+    };
+    this.#port.on("message", receive);
     let failure: unknown;
     try {
       if (version !== VERSION) {
@@ -106,8 +107,8 @@ class MemberWorker {
     await lastMessages();
     this.#outbox.send(["stopped", plain(this.#error ?? failure)]);
     this.#outbox.flush();
-    // Nothing terminates this thread. It ends when its event loop is empty.
-    this.#port.close();
+    // Nothing terminates this thread. It ends when its event loop is empty. On Deno, the port has no `close`.
+    this.#port.off("message", receive);
   }
 
   async #open(plan: Plan): Promise<Running> {

@@ -50,10 +50,10 @@ function projectDir(): string | undefined {
   if (isNpm !== undefined) return process.cwd();
   const name = isWindows ? "quorate.cmd" : "quorate";
   const directories = PATH.split(delimiter).filter((dir) => !dir.includes("node_modules"));
-  if (directories.some((dir) => existsSync(join(dir, name)))) return undefined;
+  if (directories.some((dir) => exists(join(dir, name)))) return undefined;
   // The entry script is a file of the project, or of a package in its `node_modules`.
   let [dir] = resolve(process.argv[1] ?? "").split(/[\\/]node_modules[\\/]/) as [string];
-  while (!isClone(dir) && !existsSync(join(dir, "node_modules/.bin/quorate"))) {
+  while (!isClone(dir) && !exists(join(dir, "node_modules/.bin/quorate"))) {
     if (dirname(dir) === dir) return undefined;
     dir = dirname(dir);
   }
@@ -62,5 +62,14 @@ function projectDir(): string | undefined {
 
 /** Whether this is a clone of quorate. */
 function isClone(dir: string): boolean {
-  return existsSync(join(dir, "src/cli/main.ts"));
+  return exists(join(dir, "src/cli/main.ts"));
+}
+
+/** False also if the application may not look there (`node --permission`). */
+function exists(path: string): boolean {
+  try {
+    return existsSync(path);
+  } catch {
+    return false;
+  }
 }

@@ -5,6 +5,8 @@ import { getHeapStatistics } from "node:v8";
 import { type Limits, limitsOf } from "../limits.ts";
 import type { Resources } from "../world.ts";
 
+const MIB = 1024 ** 2;
+
 /** The memory of this process, and the heap of this thread. */
 export function processResources(): Resources {
   return {
@@ -26,12 +28,15 @@ export function memoryLimit(): number {
 
 /**
  * V8's limit for the heap of this thread. It includes the young generation, which holds nothing for long, and can be three
- * times as large as a small `--max-old-space-size`. So that flag counts if it is set.
+ * times as large as a small `--max-old-space-size`. So that flag counts if it is set, or the same in per cent.
  */
 export function heapLimit(execArgv: readonly string[], nodeOptions: string): number | undefined {
-  // The last one counts, and 0 means the default.
-  const flag = [...[nodeOptions, ...execArgv].join(" ").matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1);
-  const oldBytes = Number(flag?.[1]) * 1024 ** 2 || Infinity;
+  const flags = [nodeOptions, ...execArgv].join(" ").replaceAll("_", "-").replaceAll('"', "");
+  const last = (flag: RegExp): number => Number([...flags.matchAll(flag)].at(-1)?.[1]);
+  const percentage = last(/--max-old-space-size-percentage(?:=| +)(\S+)/g);
+  // The percentage takes precedence, and 0 means the default.
+  const mebibytes = Math.floor((memoryLimit() / MIB) * (percentage / 100)) || last(/--max-old-space-size=(\d+)/g);
+  const oldBytes = mebibytes * MIB || Infinity;
   return Math.min(oldBytes, getHeapStatistics().heap_size_limit) || undefined;
 }
 

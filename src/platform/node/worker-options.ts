@@ -6,7 +6,7 @@ import { parseArgs } from "node:util";
 
 /** The flags that hold for each thread separately, and that say how to find packages, to connect, or to warn. And the heap's limit. */
 const INHERITED =
-  /^(preserve-symlinks|dns-result-order|(no-)?network-family-autoselection.*|tls-(min|max)-v.*|use-env-proxy|(no-)?use-system-ca|no-warnings|no-deprecation|disable-warning|enable-source-maps|max-old-space-size)$/;
+  /^(preserve-symlinks|dns-result-order|(no-)?network-family-autoselection.*|tls-(min|max)-v.*|use-env-proxy|(no-)?use-system-ca|no-warnings|no-deprecation|disable-warning|enable-source-maps|max-old-space-size(-percentage)?)$/;
 const PRELOAD = /^(require|(experimental-)?loader)$/;
 /** Under Yarn's Plug'n'Play, a thread finds no package without these preloads. */
 const PNP_FILE = /(^|[\\/])\.pnp\.(c?js|loader\.mjs)$/;
@@ -19,6 +19,7 @@ const WITH_VALUE = {
   "experimental-loader": TEXT,
   "dns-result-order": TEXT,
   "disable-warning": TEXT,
+  "max-old-space-size-percentage": TEXT,
   "network-family-autoselection-attempt-timeout": TEXT,
 } as const;
 

@@ -1,10 +1,11 @@
 /** The built package in a process with the application's own flags, preloads, agents and mocks. */
-import { readFileSync, writeFileSync } from "node:fs";
+import { readFileSync, realpathSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { expect, test } from "vitest";
 import { MAIN, quorate } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";
+import { ROOT } from "../../support/packages.ts";
 
 const PACKAGE = JSON.stringify(pathToFileURL(join(dirname(MAIN), "../index.mjs")));
 
@@ -44,6 +45,27 @@ test("a flood of increment and rateLimit gets errors, and fits into a heap of 25
     const results = await Promise.allSettled(Array.from({ length: 60_000 }, (_, i) => call(i)));
     console.log(...new Set(results.map(({ reason }) => reason?.code ?? "done")));`;
   expect(await script(source, ["--max-old-space-size=256"])).toBe("done TOO_MANY_REQUESTS\n");
+});
+
+test("with the documented flags of `node --permission`, a member serves, and has a directory in a thread", async () => {
+  const dir = temporaryDir();
+  const source = `import { connect, Node } from ${PACKAGE};
+    // As if npm had not started the application.
+    delete process.env.npm_command;
+    const dir = ${JSON.stringify(dir)};
+    for (const options of [{}, { dir, thread: true }, { dir, thread: true }]) {
+      const node = await Node.open({ ...options, listenClientUrl: "http://127.0.0.1:0" });
+      const client = await connect({ endpoints: node.clientUrl });
+      const { revision } = await client.put("greeting", "hello");
+      console.log(revision, (await fetch(new URL("/metrics", node.clientUrl.replace("ws:", "http:")))).status);
+      await client.close();
+      await node.close();
+    }
+    await Node.open({ dir }).catch(({ code, message }) => console.log(code, message.includes("thread")));`;
+  const reads = [ROOT, realpathSync(join(ROOT, "node_modules")), dir].map((path) => `--allow-fs-read=${path}`);
+  const flags = ["--permission", "--allow-net", "--allow-worker", "--allow-addons", `--allow-fs-write=${dir}`];
+  const printed = await script(source, [...flags, ...reads]);
+  expect(printed).toBe("2 200\n2 200\n3 200\nBAD_CONFIG true\n");
 });
 
 test("a client keeps its option tls if the application forces its own agent on each request", async () => {

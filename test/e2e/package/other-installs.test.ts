@@ -1,5 +1,5 @@
 /**
- * Unusual installations: Yarn's zip archives, a single executable application, and Node's permission model.
+ * Unusual installations: Yarn's zip archives, and a single executable application.
  *
  * @module-tag nightly
  */
@@ -67,19 +67,4 @@ it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async (
   // A worker thread needs the package beside the executable too.
   const noThread = 'BAD_CONFIG needs the package "quorate"';
   expect(await run(temporaryDir(), output)).toBe(`watched built\ndata built\n${noThread}\nrestored built\n`);
-});
-
-it("works in an application that may read only its own files (`node --permission`)", LONG_TIMEOUT, async () => {
-  const dir = temporaryDir();
-  withPackages(dir, "quorate");
-  const program = `import { connect, Node } from "quorate";
-    const member = await Node.open({ listenClientUrl: "http://127.0.0.1:0" });
-    const client = await connect({ endpoints: member.clientUrl });
-    await client.put("greeting", "hello");
-    console.log(await client.getText("greeting"), (await fetch(new URL("/metrics", member.clientUrl.replace("ws:", "http:")))).status);
-    await client.close();
-    await member.close();`;
-  writeFileSync(join(dir, "program.mjs"), program);
-  const rights = [ROOT, dir].map((path) => `--allow-fs-read=${path}`);
-  expect(await run(dir, process.execPath, "--permission", "--allow-net", ...rights, "program.mjs")).toBe("hello 200\n");
 });

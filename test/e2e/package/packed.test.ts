@@ -4,7 +4,7 @@
  */
 import { isAscii } from "node:buffer";
 import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, it } from "vitest";
 import { Node } from "../../../src/index.ts";
 import { findBun } from "../../support/bun.ts";
@@ -284,6 +284,20 @@ for (const [name, find, ...words] of [
     expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
   });
 }
+
+it("a member's thread ends without a warning on Deno", optionsOf(false), async ({ skip }) => {
+  const deno = await binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.10", "deno");
+  if (deno === undefined) return skip("needs Deno from npm's registry");
+  const source = join(folder("thread-on-deno"), "program.mjs");
+  const withThread = `import { Node } from "quorate";
+    const log = { debug() {}, info() {}, warn: console.log, error: console.log };
+    const node = await Node.open({ thread: true, log });
+    await node.client().put("greeting", "hello");
+    await node.close();
+    console.log("closed");`;
+  writeFileSync(source, withThread);
+  expect(await run(dirname(source), deno, "run", "-A", source)).toBe("closed\n");
+});
 
 it("a bundle needs no other package for a member in memory and a client", async ({ onTestFinished }) => {
   const [source, dir] = [join(folder("in-memory"), "program.mjs"), temporaryDir(onTestFinished)];

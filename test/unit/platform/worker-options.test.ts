@@ -5,6 +5,7 @@ test.each<[string[], string, string]>([
   [["--require", "./metrics.cjs", "-r", "a", "--import=b", "--import", "c", "--loader", "d"], "", ""],
   [["--input-type=module", "-e", "run('--no-warnings')"], "--require ./metrics.cjs --use-openssl-ca", ""],
   [["--max_old_space_size=64"], "--dns-result-order ipv4first", "--dns-result-order=ipv4first --max-old-space-size=64"],
+  [["--max-old-space-size-percentage", "12.5"], "", "--max-old-space-size-percentage=12.5"],
   [["--no-use-system-ca"], "--use-system-ca", "--use-system-ca --no-use-system-ca"],
   [["-r", "./.pnp.cjs"], "-r ./my.pnp.cjs --no-warnings", "--no-warnings --require=./.pnp.cjs"],
   [

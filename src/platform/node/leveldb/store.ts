@@ -16,7 +16,11 @@ export async function loadLevel(): Promise<typeof level> {
       // In a single executable application, `import` finds only what is embedded in the file.
       return requireFrom(import.meta.url)("level");
     } catch {
-      const advice = 'in a bundle: install it beside the bundle; in Next.js: set serverExternalPackages: ["quorate"]';
+      const { code } = cause as NodeJS.ErrnoException;
+      const advice =
+        code === "ERR_ACCESS_DENIED" || code === "ERR_DLOPEN_DISABLED"
+          ? "with node --permission: pass --allow-addons, and set the option thread"
+          : 'in a bundle: install it beside the bundle; in Next.js: set serverExternalPackages: ["quorate"]';
       throw new StoreError("BAD_CONFIG", {
         cause,
         message: `quorate: a member with a directory needs the package "level", which cannot be loaded (${advice}): ${messageOf(cause)}`,
