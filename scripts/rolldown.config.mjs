@@ -79,9 +79,15 @@ const DISPOSE_POLYFILL = ["dispose", "asyncDispose"]
 const forBrowsers = (input, output) => ({
   input: at(input),
   platform: "browser",
-  resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts") } },
+  resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts"), "crc-32": at("src/base/small-crc32.ts") } },
   transform: { target: "es2025" },
-  output: { minify: true, comments: false, intro: DISPOSE_POLYFILL, ...output },
+  // The annotations tell an application's bundler which calls it may drop.
+  output: {
+    minify: true,
+    comments: { legal: false, jsdoc: false, annotation: true },
+    intro: DISPOSE_POLYFILL,
+    ...output,
+  },
 });
 
 /** `quorate/client`. Node.js prints the source line of an uncaught error, so it gets a file that is not minified. */
@@ -92,5 +98,5 @@ export const CLIENTS = [
 
 /** The two scripts of the web UI. */
 export const UI = ["src/ui/start.ts", "src/ui/main.tsx"].map((input) =>
-  forBrowsers(input, { format: "iife", strict: true }),
+  forBrowsers(input, { format: "iife", strict: true, comments: false }),
 );

@@ -1,6 +1,8 @@
 /**
  * Runtime validation of options and arguments, because some callers use plain JavaScript. Each options interface has a
  * schema next to it. The compiler checks that the schema covers every field of the interface.
+ *
+ * Creating a schema has no side effects. The annotations say so, and let a bundler drop the schemas of unused features.
  */
 
 import { isBytes } from "./bytes.ts";
@@ -42,11 +44,13 @@ export function check<T>(
 }
 
 /** `what` completes the sentence "must be ...". */
+// @__NO_SIDE_EFFECTS__
 export function schema<T>(what: string, is: (value: unknown) => boolean): Schema<T> {
   return { validate: (value) => (is(value) ? undefined : mustBe(what, value)) };
 }
 
 /** Like `schema`, for a secret. The error says only the type of the value, because errors reach logs. */
+// @__NO_SIDE_EFFECTS__
 export function confidential<T>(what: string, is: (value: unknown) => boolean): Schema<T> {
   const issueOf = (value: unknown): Issue => {
     if (typeof value === "string") return { at: "", why: (place) => `${place} must be ${what}` };
@@ -89,6 +93,7 @@ export const signal: Schema<AbortSignal> = schema(
   (value) => isObject(value) && typeof value.aborted === "boolean" && typeof value.addEventListener === "function",
 );
 
+// @__NO_SIDE_EFFECTS__
 export function id<T extends bigint>(what: string): Schema<T> {
   const is = (value: unknown): boolean =>
     typeof value === "bigint" && (BigInt.asIntN(64, value) === value || BigInt.asUintN(64, value) === value);
@@ -120,6 +125,7 @@ function missingMethods(value: unknown, methods: readonly string[]): readonly st
  * The first argument of a call, which is recognized by its methods (duck typing). If the caller omitted it, a string or a
  * function takes its position, and the error says so.
  */
+// @__NO_SIDE_EFFECTS__
 export function firstArgument<T extends object>(what: string, ...methods: readonly (keyof T & string)[]): Schema<T> {
   return {
     validate: (value) => {
@@ -131,11 +137,13 @@ export function firstArgument<T extends object>(what: string, ...methods: readon
   };
 }
 
+// @__NO_SIDE_EFFECTS__
 export function oneOf<W extends string>(words: Readonly<Record<W, true>>): Schema<W> {
   const all = Object.keys(words).join(", ");
   return schema(`one of ${all}`, (value) => typeof value === "string" && Object.hasOwn(words, value));
 }
 
+// @__NO_SIDE_EFFECTS__
 export function listOf<T>(each: Schema<T>): Schema<readonly T[]> {
   return {
     validate: (value) => {
@@ -165,6 +173,7 @@ export function recordOf<T>(each: Schema<T>): Schema<Readonly<Record<string, T>>
 }
 
 /** An object with these fields and no others. `undefined` counts as absent. */
+// @__NO_SIDE_EFFECTS__
 export function object<T extends object>(fields: Fields<T>, ...required: readonly (keyof T & string)[]): Schema<T> {
   const schemas = new Map(Object.entries<Schema<unknown>>(fields));
   return {
