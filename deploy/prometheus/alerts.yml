@@ -186,4 +186,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the clocks of {{ $labels.job }} differ by more than a second"
-          action: Synchronize the clock of each machine with NTP. Locks and leases do not depend on it, but certificates and logs do.
+          action: Synchronize the clock of each machine with NTP. Locks do not depend on it, but certificates, logs, due jobs, rate limits and the age of a stop do.

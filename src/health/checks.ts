@@ -428,7 +428,7 @@ export const HEALTH_CHECKS: Readonly<Record<HealthCheckId, HealthCheck>> = {
     limit: 1,
     text: "the clocks of {cluster} differ by more than a second",
     action:
-      "Synchronize the clock of each machine with NTP. Locks and leases do not depend on it, but certificates and logs do.",
+      "Synchronize the clock of each machine with NTP. Locks do not depend on it, but certificates, logs, due jobs, rate limits and the age of a stop do.",
     find: ({ responding }, limit) => {
       const ahead = responding.map(({ clockAheadMs }) => clockAheadMs).sort((a, b) => a - b);
       const middle = ahead[ahead.length >> 1] ?? 0;

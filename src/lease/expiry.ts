@@ -7,7 +7,7 @@
  * - Create an `Expiry` only after applying an entry of the leader's own term. By then, all committed checkpoints are known.
  * - Acknowledge a renewal only after a ReadIndex round that began after the renewal arrived, because a deposed leader
  *   cannot complete such a round. Only "renewed" may be acknowledged.
- * - Put the leader's term into the proposals for `due`, `checkpointsDue` and `handoverEntry`, and never forward them.
+ * - Put the leader's term into the proposals for `due`, `checkpointsDue` and `extraEntry`, and never forward them.
  *   Then an entry of a deposed leader is a no-op, and cannot revoke a lease that the new leader has renewed (B49).
  * - Name each lease by its `Grant` in these proposals. Then they cannot reach a later lease with the same id.
  *
@@ -25,6 +25,8 @@ import { Timers } from "./timers.ts";
  * lease with less time left needs neither, because a new leader gives it this much.
  */
 export const CHECKPOINT_INTERVAL_MS: number = 5 * 60_000;
+/** A new leader rewrites a checkpoint only if the next leader would otherwise add more than this. */
+const FORGOTTEN_MS_MAX = 3_000;
 /** How many slots one call searches for a lease that needs the lease clock. That takes about a millisecond. */
 const SEARCH_SLOTS = 50_000;
 
@@ -57,14 +59,21 @@ export interface TimeToLive {
   readonly grantedTtl: number;
 }
 
+/** What the TTL clock knows of a lease without a holder. */
+export interface TimeUsed {
+  /** From the lease's start to the last timestamp of earlier terms. Negative if its start is later, or unknown. */
+  readonly ms: number;
+  /** From that timestamp to the start of this term. Undefined if that time does not count for the lease. */
+  readonly downtimeMs: number | undefined;
+}
+
 export interface ExpiryOptions {
   /** Whether a put with a `ttl` has granted the lease, and its key is the only one. */
   readonly isDedicated: (lease: Lease) => boolean;
   /** Seconds. A new leader gives a dedicated lease at least this long. */
   readonly minimumTtl: number;
   readonly checkpointIntervalMs?: number | undefined;
-  /** For the first leader after a stop: the milliseconds that the stop counts for this lease. */
-  readonly downtimeOf?: ((lease: Lease) => number) | undefined;
+  readonly timeUsedBy?: ((lease: Lease) => TimeUsed | undefined) | undefined;
 }
 
 /** The timers of one leader, in one term. */
@@ -80,8 +89,8 @@ export class Expiry {
   readonly #revoking = new Map<number, number>();
   /** The leases of the `Checkpoints` in flight, if there are any. */
   #checkpointing: Set<LeaseId> | undefined;
-  /** The same for each entry of a leadership handover. These do not wait for each other. */
-  readonly #handoverEntries = new Map<Checkpoints, Set<LeaseId>>();
+  /** The same for each `extraEntry`. These do not wait for each other. */
+  readonly #extraEntries = new Map<Checkpoints, Set<LeaseId>>();
   /** The timers of leases from before this term count from here, however late they start. */
   readonly #promotedAt: number;
   /** The lease clock at `#promotedAt`. */
@@ -97,7 +106,7 @@ export class Expiry {
 
   /**
    * Each lease gets its full TTL, or what its checkpoint has left, but at least the checkpoint interval. For a dedicated
-   * lease, that floor is the minimum TTL. Call `adopt` until it returns true.
+   * lease, that floor is the minimum TTL. A key with a `ttl` gets only what it has left. Call `adopt` until it returns true.
    *
    * Unlike etcd, this adds no election timeout to the deadlines. A leader acknowledges a renewal only after a quorum
    * has confirmed its leadership, so all acknowledged renewals are older than this member's election.
@@ -118,7 +127,8 @@ export class Expiry {
 
   /** Whether the leases that were overdue at the start of this term are revoked. */
   isCaughtUp(): boolean {
-    return this.#isAdopted && this.#revoking.size === 0 && this.#deadlines.earliest > this.#promotedAt;
+    const isLater = (deadline: number): boolean => deadline > this.#promotedAt;
+    return this.#isAdopted && isLater(this.#deadlines.earliest) && this.#revoking.values().every(isLater);
   }
 
   /** When `due` or `checkpointsDue` has work next. Infinity if no lease has a timer. */
@@ -153,16 +163,16 @@ export class Expiry {
     if (running < Infinity) return running;
     const ttlMs = lease.grantedTtl * 1000;
     const checkpointMs = lease.expiresAt === NO_CHECKPOINT ? Infinity : (lease.expiresAt - this.#promotedClock) * 1000;
-    const downtimeMs = this.#options.downtimeOf?.(lease) ?? 0;
-    if (downtimeMs > 0) {
-      const leftMs = Math.min(checkpointMs, ttlMs) - downtimeMs;
-      this.#deadlines.set(lease.slot, this.#promotedAt + Math.max(0, leftMs));
-      // The next leader does not know of the stop.
-      if (leftMs > 0) this.#checkpointTimes.set(lease.slot, this.#promotedAt);
-    } else if (lease.expiresAt === NO_CHECKPOINT) this.#setDeadline(lease, this.#promotedAt + ttlMs);
+    const { ms: usedMs = -Infinity, downtimeMs } = this.#options.timeUsedBy?.(lease) ?? {};
+    const knownMs = Math.min(checkpointMs, ttlMs - usedMs);
+    const leftMs = downtimeMs === undefined ? this.#withFloor(lease, knownMs) : Math.max(0, knownMs - downtimeMs);
+    const deadline = this.#promotedAt + Math.min(leftMs, ttlMs);
+    if (lease.expiresAt === NO_CHECKPOINT) this.#setDeadline(lease, deadline);
     else {
-      const leftMs = this.#withFloor(lease, checkpointMs);
-      this.#deadlines.set(lease.slot, this.#promotedAt + Math.min(leftMs, ttlMs));
+      this.#deadlines.set(lease.slot, deadline);
+      // The TTL clock keeps the downtime for the next leader, but it has too late a start for a lease from before a reset.
+      const forgottenMs = Math.min(downtimeMs ?? 0, ttlMs - usedMs - checkpointMs);
+      if (leftMs > 0 && forgottenMs > FORGOTTEN_MS_MAX) this.#checkpointTimes.set(lease.slot, this.#promotedAt);
       // Also restarts a search that has passed this slot before its timer had started.
       this.#scheduleClock(Math.min(this.#clockDueAt, this.#promotedAt + this.#checkpointIntervalMs));
     }
@@ -219,7 +229,7 @@ export class Expiry {
     for (let left = limit; left > 0 && this.#checkpointTimes.earliest <= at; left--) {
       const lease = this.#lessor.at(this.#checkpointTimes.first())!;
       this.#checkpointTimes.set(lease.slot, Infinity);
-      const isNeeded = this.#isFarAway(this.deadlineOf(lease), at) || (this.#options.downtimeOf?.(lease) ?? 0) > 0;
+      const isNeeded = this.#isFarAway(this.deadlineOf(lease), at) || lease.expiresAt !== NO_CHECKPOINT;
       if (isNeeded) checkpoints.push(this.#checkpointOf(lease, clock));
     }
     if (checkpoints.length === 0 && !this.#isClockDue(at)) return undefined;
@@ -243,20 +253,20 @@ export class Expiry {
   }
 
   /**
-   * Returns an entry to propose before a leadership handover. It advances the lease clock, and has checkpoints of these leases,
+   * Returns an entry to propose beside those that are due. It advances the lease clock, and has checkpoints of these leases,
    * however little time they have left.
    */
-  handoverEntry(leases: readonly Lease[], now: number): Checkpoints {
+  extraEntry(leases: readonly Lease[], now: number): Checkpoints {
     const clock = this.clockAt(this.#tick(now));
     const checkpoints = leases.filter(({ exists }) => exists).map((lease) => this.#checkpointOf(lease, clock));
     const entry = { clock, checkpoints };
-    this.#handoverEntries.set(entry, new Set(checkpoints.map(({ id }) => id)));
+    this.#extraEntries.set(entry, new Set(checkpoints.map(({ id }) => id)));
     return entry;
   }
 
   /** Call this once that entry is applied, or is certainly not in the log. */
-  handoverEntrySettled(entry: Checkpoints): void {
-    this.#handoverEntries.delete(entry);
+  extraEntrySettled(entry: Checkpoints): void {
+    this.#extraEntries.delete(entry);
   }
 
   timeToLive(lease: Lease | undefined, now: number): TimeToLive {
@@ -277,8 +287,8 @@ export class Expiry {
   }
 
   /**
-   * The holder may have been unable to renew the lease during the election, so it needs time for that. A key with a
-   * `ttl` usually has no holder, and would never expire if deploys came more often than the interval.
+   * The holder may have been unable to renew the lease during the election, so it needs time for that. A dedicated
+   * lease usually has no holder, and would never expire if deploys came more often than the interval.
    */
   #withFloor(lease: Lease, leftMs: number): number {
     if (leftMs >= this.#checkpointIntervalMs) return leftMs;
@@ -293,7 +303,7 @@ export class Expiry {
   }
 
   #isCheckpointInFlight({ id }: Lease): boolean {
-    for (const ids of this.#handoverEntries.values()) if (ids.has(id)) return true;
+    for (const ids of this.#extraEntries.values()) if (ids.has(id)) return true;
     return this.#checkpointing?.has(id) === true;
   }
 

@@ -34,8 +34,10 @@ export const serialAfter = (serial: number): number => (serial % SERIAL_MAX) + 1
 /** Called while a log entry is applied. An observer must not change the lessor. */
 export interface LeaseObserver {
   granted(lease: Lease): void;
-  /** Follows `granted`, if a put with a `ttl` has granted a dedicated lease. */
+  /** Follows `granted`, if a put with a `ttl` has granted a lease that has no holder. */
   grantedToKey?(): void;
+  /** The lease has no holder now, but may have been renewed while it had one. */
+  lostHolder?(lease: Lease): void;
   /** The lease exists until this returns. */
   revoked(lease: Lease): void;
 }
@@ -62,13 +64,17 @@ const rowOf = (key: number): number => key % KEYS_PER_SLICE;
 export class Lessor {
   /** The leader's timers. */
   observer: LeaseObserver | undefined = undefined;
-  onOneKeyLeft: ((lease: Lease) => void) | undefined = undefined;
+  /** A lease has come to have exactly one key, other than by the put that has granted it. */
+  onOneKey: ((lease: Lease) => void) | undefined = undefined;
+  onRevoke: ((lease: Lease) => void) | undefined = undefined;
   readonly #records: LeaseRecords;
   readonly #table: LeaseTable;
   #clock: number;
   #lastSerial: number;
   /** The slot and the key of each `EmptiedLease`. One command may empty all leases, so these are no objects. */
   #emptied: number[] | undefined;
+  /** The slot of the lease that the current put has granted, until its key is attached. */
+  #grantedByPut = NO_SLOT;
 
   constructor(records: LeaseRecords, table: LeaseTable, counters: LessorCounters = FIRST_COUNTERS) {
     this.#records = records;
@@ -171,11 +177,19 @@ export class Lessor {
     return lease;
   }
 
+  /** Like `grant`, for a put that attaches its key next. */
+  grantByPut(id: LeaseId, ttl: number, owner: number): Lease {
+    const lease = this.grant(id, ttl, owner);
+    this.#grantedByPut = lease.slot;
+    return lease;
+  }
+
   /** The caller has already deleted the attached keys, in etcd's order (by name). Throws `LEASE_NOT_FOUND`. */
   revoke(id: LeaseId): void {
     const lease = this.#require(id);
     if (lease.keyCount > 0) for (const key of lease.keys) this.#table.attachments.delete(key);
     this.#records.delete(lease.toRecord());
+    this.onRevoke?.(lease);
     this.observer?.revoked(lease);
     this.#table.remove(lease.slot);
   }
@@ -188,6 +202,8 @@ export class Lessor {
     if (attachments.slotOf(key) === slot) return;
     this.detach(key);
     attachments.add(key, slot);
+    if (slot !== this.#grantedByPut && attachments.countOf(slot) === 1) this.onOneKey?.(this.at(slot)!);
+    this.#grantedByPut = NO_SLOT;
   }
 
   detach(key: number): void {
@@ -197,7 +213,7 @@ export class Lessor {
     attachments.delete(key);
     const left = attachments.countOf(slot);
     if (left === 0) (this.#emptied ??= []).push(slot, key);
-    else if (left === 1) this.onOneKeyLeft?.(this.at(slot)!);
+    else if (left === 1) this.onOneKey?.(this.at(slot)!);
   }
 
   /**

@@ -1,22 +1,15 @@
 /**
- * How a stop of the cluster counts for keys with a `ttl` (docs/internals/design/locks.md#lease-clock). The leader
- * writes its wall clock into the log. The first leader after a stop compares its own wall clock with the last such
- * timestamp.
+ * Timestamps: the leader's clocks in the log (docs/internals/design/locks.md#ttl-clock). They advance the TTL clock
+ * (ttl-clock.ts). A new leader adds the age of the last one.
  */
 import { NO_LEASE, type Term } from "../base/ids.ts";
 import type { Checkpoint } from "./expiry.ts";
-import type { Grant } from "./lease.ts";
 
-/** A timestamp follows a put with a `ttl` within this time. It also covers the renewals of this long after it. */
+/** A timestamp follows a put with a `ttl` within this time. One that names a lease covers its renewals of this long. */
 export const TIMESTAMP_INTERVAL_MS = 1_000;
-/**
- * Not counted as part of a stop. One interval is for renewals. The other is for a timestamp that a member of an earlier
- * release has skipped, and that has not moved the lease clock, which counts whole seconds.
- */
-const MARGIN_MS = 2 * TIMESTAMP_INTERVAL_MS;
 
 export interface Timestamp {
-  /** The leader's Unix time in milliseconds. */
+  /** The leader's Unix time in milliseconds. Only a restored copy is measured by it. */
   readonly time: number;
   /** That of the newest grant at this time. */
   readonly serial: number;
@@ -26,22 +19,26 @@ export interface Timestamp {
   readonly term: Term;
 }
 
-/** A stop of the cluster, as the first leader after it sees it. */
-export interface Downtime {
-  readonly ms: number;
-  /** Whether the lease is older than the timestamp. Otherwise it may be from any moment before the stop. */
-  readonly covers: (lease: Pick<Grant, "serial">) => boolean;
+/** What a leader writes. */
+export interface LoggedTimestamp extends Pick<Timestamp, "time" | "serial"> {
+  /**
+   * The milliseconds since the last timestamp of earlier terms. Undefined from a leader of version 0.2.0, which does not
+   * name each lease that it renews.
+   */
+  readonly offsetMs: number | undefined;
 }
 
-/** The log has a timestamp as the checkpoint of no lease, because members of earlier releases skip that. */
-export function asCheckpoint(wallNow: number, serial: number): Checkpoint {
-  return { id: NO_LEASE, serial, remainingTtl: Math.ceil(wallNow) };
+/** The log has a timestamp as checkpoints of no lease, because members of earlier releases skip these. */
+export function asCheckpoints({ time, serial, offsetMs }: LoggedTimestamp): Checkpoint[] {
+  const last = { id: NO_LEASE, serial, remainingTtl: Math.ceil(time) };
+  return offsetMs === undefined ? [last] : [{ id: NO_LEASE, serial: offsetMs, remainingTtl: -1 }, last];
 }
 
-/** Undefined if no time has passed, or the clock has gone back. `lastSerial` is that of the newest grant now. */
-export function downtimeSince({ time, serial }: Timestamp, wallNow: number, lastSerial: number): Downtime | undefined {
-  const ms = wallNow - time - MARGIN_MS;
-  // Serial numbers wrap, so compare how many grants ago they were given out.
-  const ageOf = (number: number): number => (lastSerial - number) >>> 0;
-  return ms > 0 ? { ms, covers: (lease) => ageOf(lease.serial) >= ageOf(serial) } : undefined;
+/** The timestamp at the end of an entry's checkpoints, if there is one. */
+export function timestampIn(checkpoints: readonly Checkpoint[]): LoggedTimestamp | undefined {
+  const [before, last] = [checkpoints.at(-2), checkpoints.at(-1)];
+  if (last?.id !== NO_LEASE) return undefined;
+  // A wall clock before 1970 is wrong, and its time cannot be stored. With the highest time, a copy has no age.
+  const time = last.remainingTtl > 0 ? last.remainingTtl : Number.MAX_SAFE_INTEGER;
+  return { time, serial: last.serial, offsetMs: before?.id === NO_LEASE ? before.serial : undefined };
 }

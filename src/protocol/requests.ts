@@ -1,5 +1,5 @@
 /** All client requests. Keys and values are bytes here; the client converts strings to bytes. */
-import type { LeaseId, MemberId } from "../base/ids.ts";
+import type { LeaseId, MemberId, Term } from "../base/ids.ts";
 import type { Permission } from "./permission.ts";
 
 /** A row of a table such as `Requests`, with its name as `kind`. Without `K`: any row. */
@@ -106,6 +106,8 @@ export interface Requests extends QueueRequests, AuthRequests {
     /** Also return the attached keys. */
     keys?: boolean | undefined;
   };
+  /** A new leader asks the voters how long ago the timestamp at this position was applied. */
+  timestampAge: { term: Term; offsetMs: number };
   /** Lists leases with their remaining TTL and their keys. The leader serves it. */
   leases: {
     /** "expiry": by expiry, soonest first. Default "id". */

@@ -99,6 +99,7 @@ interface Results {
    */
   alarm: { alarms: readonly Alarm[] };
   hashKv: HashKvResult;
+  timestampAge: { ms: number };
   snapshot: {
     /** The revision of the state that is sent. */
     revision: Revision;

@@ -15,8 +15,8 @@ export interface RaftHostObserver {
   onApplied?: ((applied: Applied, entry: Entry) => void) | undefined;
   /** The role, the term or the leader changed. */
   onRoleChange?(soft: SoftState): void;
-  /** This leader is about to hand over its leadership by plan, and waits for the result. Propose nothing more once `isOver` returns true. */
-  beforeLeadershipHandover?(isOver: () => boolean): Promise<void>;
+  /** This leader is about to hand over its leadership by plan, and waits for the result. */
+  beforeLeadershipHandover?(): Promise<void>;
   /** The member list, the cluster id or the generation may have changed. Other changes of a member, such as its name, are not reported. */
   onMembersChanged?(): void;
   /** A peer has connected or disconnected, or a membership change is persisted. */

@@ -3,12 +3,13 @@
  * rejected command throws before anything has changed.
  */
 import { StoreError } from "../base/errors.ts";
-import { type ClusterId, type LeaseId, type LogIndex, NO_LEASE, revision, type Term } from "../base/ids.ts";
+import { type ClusterId, type LeaseId, type LogIndex, revision, type Term } from "../base/ids.ts";
 import type { ResultLimit } from "../kv/result-limit.ts";
 import type { Store } from "../kv/store.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
 import { precheckPut, runDeleteRange, runPut, runTxn } from "../kv/txn.ts";
 import type { Lessor } from "../lease/lessor.ts";
+import { timestampIn } from "../lease/timestamp.ts";
 import { ANONYMOUS, SYSTEM_USER } from "../protocol/identity.ts";
 import type { Member } from "../protocol/key-value.ts";
 import { endsWithLease } from "../protocol/lock-keys.ts";
@@ -30,7 +31,7 @@ import type {
 } from "./command.ts";
 import { LOCK_TIMER, lockDelayLease } from "./lock-delay.ts";
 import type { MemberStore } from "./members.ts";
-import { CommandLeases, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
+import { CommandLeases, hasNoHolder, revokeDedicated, revokeIfDedicated } from "./put-leases.ts";
 import type { Generation } from "./records.ts";
 import type { TimestampStore } from "./timestamp.ts";
 
@@ -239,6 +240,8 @@ function* applyFound(context: ApplyContext, command: FoundCommand, term: Term, b
     store.skipTo(recovery.revision);
   }
   const old = context.generation();
+  // Only a member that keeps its sealed state in place has measured the last timestamp.
+  if (!old.isSealed || recovery !== undefined) context.timestamps.continueCopy(term, term, 0);
   const recoveryRevision = recovery?.revision ?? old.recoveryRevision;
   context.setGeneration({ ...old, number, isSealed: false, markerTime: 0, recoveryRevision, rolledBackTo: 0 });
   context.setClusterId(id);
@@ -289,16 +292,15 @@ function* recoverLeases(context: ApplyContext, recovery: FoundRecovery, term: Te
 
 /** Returns the leases that still exist. */
 function applyLeaseCheckpoint(context: ApplyContext, command: LeaseCheckpointCommand, term: Term): LeaseListResult {
-  const { lessor, timestamps } = context;
+  const { store, lessor, timestamps } = context;
   if (command.term !== term) throw new StoreError("LEADER_CHANGED");
   lessor.advanceClock(command.clock);
-  const last = command.checkpoints.at(-1);
-  if (last?.id === NO_LEASE) {
-    // A wall clock before 1970 is wrong, and its time cannot be stored. With the highest time, no stop counts.
-    const time = last.remainingTtl > 0 ? last.remainingTtl : Number.MAX_SAFE_INTEGER;
-    timestamps.last = { time, serial: last.serial, leaseClock: lessor.clock, term };
-  }
+  const timestamp = timestampIn(command.checkpoints);
+  if (timestamp !== undefined) timestamps.record(term, timestamp);
   const found = command.checkpoints.filter((checkpoint) => lessor.checkpoint(checkpoint, checkpoint.remainingTtl));
+  for (const each of found) {
+    if (each.remainingTtl === 0 && hasNoHolder(store, lessor.lookup(each.id)!)) timestamps.ttlClock.renewed(each);
+  }
   return { kind: "leaseList", leases: found.map(({ id }) => id) };
 }
 

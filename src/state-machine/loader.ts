@@ -5,7 +5,6 @@ import type { Budget, Slices } from "../kv/time-slicing.ts";
 import { KeyUsage } from "../kv/usage.ts";
 import type { LeaseTable } from "../lease/lease.ts";
 import { KEYS_PER_SLICE, LessorLoader } from "../lease/lessor.ts";
-import type { Timestamp } from "../lease/timestamp.ts";
 import type { Alarm } from "../protocol/responses.ts";
 import { decodeUsersRecord, type UsersRecord } from "./auth-records.ts";
 import { loadClientSessions } from "./client-sessions.ts";
@@ -33,7 +32,7 @@ import {
 } from "./records.ts";
 import { type Indexes, StateMachine, type StateMachineOptions } from "./state-machine.ts";
 import { HEADROOM, KEY_SPACE } from "./state-store.ts";
-import { decodeTimestamp, TIMESTAMP_KEY } from "./timestamp.ts";
+import { LoadedTimestamps } from "./timestamp-records.ts";
 
 export class StateMachineLoader {
   readonly #keys: KeyIndex;
@@ -46,7 +45,7 @@ export class StateMachineLoader {
   #compacted = -1;
   #clusterId: ClusterId = NO_CLUSTER;
   #generation: Generation = FIRST_GENERATION;
-  #timestamp: Timestamp | undefined;
+  readonly #timestamps = new LoadedTimestamps();
   #highestRevision = 0;
   #isFromCheckpoint = false;
 
@@ -103,7 +102,7 @@ export class StateMachineLoader {
         else if (key[1] === COMPACTED_KEY[1]) this.#compacted = decodeCompacted(value);
         else if (key[1] === CLUSTER_KEY[1]) this.#clusterId = decodeCluster(value);
         else if (key[1] === GENERATION_KEY[1]) this.#generation = decodeGeneration(value);
-        else if (key[1] === TIMESTAMP_KEY[1]) this.#timestamp = decodeTimestamp(value);
+        else this.#timestamps.takes(key, value);
         break;
     }
   }
@@ -128,7 +127,7 @@ export class StateMachineLoader {
       compacted: this.#compacted,
       clusterId: this.#clusterId,
       generation: this.#generation,
-      timestamp: this.#timestamp,
+      timestamps: this.#timestamps,
       members: this.#members,
       alarms: this.#alarms,
       clientSessions,

@@ -1,85 +1,113 @@
 /**
- * The last timestamp of the log (lease/timestamp.ts). Members of earlier releases neither write nor update this record.
- * So it is no part of the state hash, and no entry's effect depends on it.
+ * The last timestamp of the log (lease/timestamp.ts), and the TTL clock that follows from the timestamps. Members of
+ * earlier releases do not update all these records. So they are no part of the state hash, and no entry's effect depends
+ * on them.
  */
-import { ByteWriter } from "../base/binary.ts";
 import { type Term, term } from "../base/ids.ts";
-import type { LessorCounters } from "../lease/lessor.ts";
-import type { Timestamp } from "../lease/timestamp.ts";
-import { decode } from "./records.ts";
-import { KEY_SPACE, type StateStore } from "./state-store.ts";
+import type { Lessor } from "../lease/lessor.ts";
+import type { LoggedTimestamp, Timestamp } from "../lease/timestamp.ts";
+import { type Reading, TtlClock } from "../lease/ttl-clock.ts";
+import {
+  encodeReading,
+  encodeTimestamp,
+  type LoadedTimestamps,
+  READING_KEY,
+  type RecordWriter,
+  TIMESTAMP_KEY,
+  ttlClockRecords,
+} from "./timestamp-records.ts";
 
-export const TIMESTAMP_KEY: Uint8Array = Uint8Array.of(KEY_SPACE.machine, 4);
-const FORMAT = 1;
+const NO_TERM = term(0);
+const FIRST_READING: Reading = { term: NO_TERM, offsetMs: 0, ttlClock: 0, termStart: undefined, serial: 0, grant: 0 };
 
 export class TimestampStore {
-  readonly #store: StateStore;
-  #saved: Timestamp | undefined;
-  last: Timestamp | undefined;
+  readonly ttlClock: TtlClock;
+  /** Called while an entry with a timestamp is applied. */
+  onTimestamp: (() => void) | undefined;
   /** The timestamp that held when the term of the last applied entry began. Not persisted: only that term's leader needs it. */
   inherited: Timestamp | undefined;
+  readonly #store: RecordWriter;
+  readonly #lessor: Lessor;
+  #last: Timestamp | undefined;
+  #isCopy = false;
+  #isSaved = true;
+  /** The records of the TTL clock are missing or outdated. Opening a state writes nothing, so they are replaced later. */
+  #needsReset: boolean;
 
-  constructor(store: StateStore, saved: Timestamp | undefined) {
+  constructor(store: RecordWriter, lessor: Lessor, { last, reading, marks, starts }: LoadedTimestamps) {
     this.#store = store;
-    this.#saved = saved;
-    this.last = saved;
+    this.#lessor = lessor;
+    this.#last = last;
+    const saved = reading?.time === last?.time ? reading : undefined;
+    this.#isCopy = saved?.isCopy === true;
+    this.ttlClock = new TtlClock(ttlClockRecords(store), lessor, { reading: saved ?? FIRST_READING, marks, starts });
+    this.#needsReset = saved === undefined;
+  }
+
+  get last(): Timestamp | undefined {
+    return this.#last;
+  }
+
+  /** The last timestamp is from a snapshot file or a backup. No member has seen it, so only its wall clock tells its age. */
+  get isCopy(): boolean {
+    return this.#isCopy;
   }
 
   /** Call this before each flush. */
   save(): void {
-    if (this.last === this.#saved) return;
-    if (this.last === undefined) this.#store.delete(TIMESTAMP_KEY);
-    else this.#store.write(TIMESTAMP_KEY, encodeTimestamp(this.last));
-    this.#saved = this.last;
+    const last = this.#last;
+    if (this.#isSaved || last === undefined) return;
+    this.#store.write(TIMESTAMP_KEY, encodeTimestamp(last));
+    this.#store.write(READING_KEY, encodeReading({ ...this.ttlClock.reading, time: last.time, isCopy: this.#isCopy }));
+    this.#isSaved = true;
+  }
+
+  record(inTerm: Term, timestamp: LoggedTimestamp): void {
+    this.ttlClock.advance(inTerm, timestamp);
+    this.#needsReset = false;
+    this.#set({ time: timestamp.time, serial: timestamp.serial, leaseClock: this.#lessor.clock, term: inTerm }, false);
+    this.onTimestamp?.();
   }
 
   /** `isCovered`: no lease is renewed in the term `next` without a timestamp. */
-  beginTerm(next: Term, state: StateClocks, isCovered: boolean): void {
-    this.inherited = carriedOver(this.last, state, next);
-    if (isCovered && this.inherited !== undefined) this.last = this.inherited;
+  beginTerm(previous: Term, next: Term, isCovered: boolean): void {
+    this.inherited = this.#carriedOver(previous, next);
+    if (this.#last === undefined) return;
+    const holds = isCovered && this.inherited !== undefined;
+    this.#set(holds ? this.inherited! : this.#last, this.#isCopy);
+    this.ttlClock.beginTerm(holds);
   }
-}
 
-/** The term of a state's last entry, and its lease clock. */
-type StateClocks = Pick<Timestamp, "term" | "leaseClock">;
+  /**
+   * For the copy of a state whose last entry has the term `previous`, and whose log goes on in the term `next`. `time` is
+   * when the copy was current, as Unix time in milliseconds, or 0. A backup's own time also covers its newest leases.
+   */
+  continueCopy(previous: Term, next: Term, time: number): void {
+    const carried = this.#carriedOver(previous, next);
+    const { lastSerial: serial, leaseClock } = this.#lessor.counters;
+    const first = time > 0 ? { time, serial, leaseClock, term: next } : carried;
+    if (first === undefined) {
+      // The terms of a restored cluster begin again, and may reach that of the outdated timestamp.
+      if (this.#last !== undefined) this.#set({ ...this.#last, term: NO_TERM }, false);
+      return;
+    }
+    this.#needsReset ||= carried === undefined;
+    this.#set(first, true);
+    this.ttlClock.mark(first.serial);
+    this.ttlClock.reading = { ...this.ttlClock.reading, term: NO_TERM };
+  }
 
-/**
- * The timestamp for the term `next`, if it holds for this state. After a leader of an earlier release, its term is too
- * low. After a member of that release has applied later timestamps, its lease clock is.
- */
-function carriedOver(last: Timestamp | undefined, state: StateClocks, next: Term): Timestamp | undefined {
-  return last?.term === state.term && last.leaseClock === state.leaseClock ? { ...last, term: next } : undefined;
-}
+  #set(last: Timestamp, isCopy: boolean): void {
+    if (this.#needsReset) this.ttlClock.reset(last.serial);
+    [this.#last, this.#isCopy, this.#needsReset, this.#isSaved] = [last, isCopy, false, false];
+  }
 
-/** A state from a snapshot file or a backup. */
-interface Copy extends StateClocks, LessorCounters {
-  /** When it was current, as Unix time in milliseconds. 0 if that is unknown. */
-  readonly time: number;
-  readonly timestamp: Timestamp | undefined;
-}
-
-/** The timestamp for a copy whose log goes on in the term `next`. A backup's own time also covers its newest leases. */
-export function timestampOfCopy(copy: Copy, next: Term): Timestamp | undefined {
-  const { time, lastSerial: serial, leaseClock } = copy;
-  return time > 0 ? { time, serial, leaseClock, term: next } : carriedOver(copy.timestamp, copy, next);
-}
-
-/** version: 1 byte | time: 8 bytes | serial number: 4 bytes | lease clock: 8 bytes | term: 8 bytes */
-export function encodeTimestamp({ time, serial, leaseClock, term }: Timestamp): Uint8Array {
-  const writer = new ByteWriter(new Uint8Array(29));
-  writer.u8(FORMAT);
-  writer.counter(time);
-  writer.u32(serial);
-  writer.counter(leaseClock);
-  writer.counter(term);
-  return writer.finish();
-}
-
-export function decodeTimestamp(bytes: Uint8Array): Timestamp {
-  return decode("timestamp", FORMAT, bytes, (reader) => ({
-    time: reader.counter(),
-    serial: reader.u32(),
-    leaseClock: reader.counter(),
-    term: term(reader.counter()),
-  }));
+  /**
+   * The timestamp for the term `next`, if it holds for this state. After a leader of version 0.1.0, its term is too
+   * low. After a member of that release has applied later timestamps, its lease clock is.
+   */
+  #carriedOver(previous: Term, next: Term): Timestamp | undefined {
+    const last = this.#last;
+    return last?.term === previous && last.leaseClock === this.#lessor.clock ? { ...last, term: next } : undefined;
+  }
 }

@@ -32,6 +32,8 @@ export type { MemberIdentity } from "./wal-record.ts";
 
 export const WAL = "wal";
 const TAIL = "tail";
+/** The file with this member's measure of the last timestamp (server/background/timestamp-age.ts). */
+export const TERM_START = "term-start";
 /** A new member is prepared in this directory. As long as `wal` does not exist, there is no member. */
 const CREATING = "creating";
 const FIRST_STATE_NUMBER = 1;
@@ -104,7 +106,7 @@ export async function probeDataDir(disk: Disk): Promise<"empty" | "present"> {
 
 /** Whether a name in the data directory belongs to the WAL, the state or the value log. */
 export function isDataName(name: string): boolean {
-  return [WAL, TAIL, VALUES, CREATING].includes(name) || LEFTOVER_NAME.test(name);
+  return [WAL, TAIL, VALUES, CREATING, TERM_START].includes(name) || LEFTOVER_NAME.test(name);
 }
 
 /** The files of an interrupted creation. Remove `creating` last: it proves that there was never a member here. */

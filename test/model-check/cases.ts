@@ -131,13 +131,13 @@ export const CASES: readonly Case[] = [
     name: "leases/renew",
     what: "a lease of 3 s, two renewals, and a second in which nothing happens",
     model: leases({ seconds: 6, renew: 2, late: 1 }),
-    worlds: 7_407,
+    worlds: 14_057,
   },
   {
     name: "leases/elect",
     what: "a lease of 3 s, a renewal, a new leader, and a second in which nothing happens",
     model: leases({ seconds: 4, renew: 1, elect: 1, late: 1 }),
-    worlds: 40_091,
+    worlds: 134_108,
     long: true,
   },
   {
@@ -151,7 +151,7 @@ export const CASES: readonly Case[] = [
     name: "leases/restart",
     what: "a lease of 3 s, a new leader that has just restarted, and a second in which nothing happens",
     model: leases({ seconds: 5, elect: 1, restart: 1, late: 1 }),
-    worlds: 4_258,
+    worlds: 13_914,
   },
   {
     name: "leases/slow-clock",
@@ -227,7 +227,7 @@ export const CASES: readonly Case[] = [
     name: "leases/handover",
     what: "two planned handovers, which must not give a key its ttl again",
     model: leases({ seconds: 6, prepare: 2, elect: 2, isPlanned: true }, HANDOVERS),
-    worlds: 10_923,
+    worlds: 15_100,
     long: true,
   },
   {
@@ -248,7 +248,7 @@ export const CASES: readonly Case[] = [
     name: "leases/handover-late",
     what: "a handover, and a second in which nothing happens",
     model: leases({ seconds: 4, prepare: 1, elect: 1, late: 1 }, HANDOVERS),
-    worlds: 15_570,
+    worlds: 20_327,
   },
   {
     name: "leases/handover-rewrite",

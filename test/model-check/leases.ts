@@ -52,8 +52,7 @@ export interface Times {
 
 const firstEntries = ({ ttl, otherTtl, hasHolder }: Times): readonly Uint8Array[] => [
   new Uint8Array(),
-  encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: LEASE, ttl })),
-  encodeEnvelope(envelopeOf(put(hasHolder === true ? "held" : "key", "", { lease: LEASE }))),
+  encodeEnvelope(envelopeOf(put(hasHolder === true ? "held" : "key", "", { lease: LEASE, ttl }))),
   ...(otherTtl === undefined ? [] : [encodeEnvelope(envelopeOf({ kind: "leaseGrant", id: OTHER, ttl: otherTtl }))]),
 ];
 
@@ -120,7 +119,6 @@ class TurnClock implements Clock {
     return this.time;
   }
 
-  /** Members share no time in this model, so their wall clocks measure no stop. ttl-stops.test.ts covers that. */
   wallNow(): number {
     return 1;
   }
@@ -282,6 +280,7 @@ class Member implements Live<Input & Moment, Output> {
       // The state hash does not cover these.
       this.#machine.timestamps.last,
       this.#machine.timestamps.inherited,
+      this.#machine.timestamps.ttlClock,
       this.#machine.lessor.lastSlot,
     ];
     const text = `${this.#clock} ${print(parts, WITHOUT)}`;
@@ -306,6 +305,8 @@ class Member implements Live<Input & Moment, Output> {
       heartbeatIntervalMs: STEP_MS / 3,
       electionTimeoutMs: Math.floor((STEP_MS * minimumTtl) / 1.5),
       leaseCheckpointIntervalMs: STEP_MS * this.#times.checkpointInterval,
+      // Members share no time in this model. ttl-clocks.test.ts covers the time between two leaders.
+      timestampAge: { agreed: async () => 0 },
       raftHost: {
         get soft() {
           return member.#soft;
@@ -313,7 +314,6 @@ class Member implements Live<Input & Moment, Output> {
         get machine() {
           return member.#machine;
         },
-        lastIndexAtStart: logIndex(0),
         atBoundary: (callback) => callback(),
         callPeer: () => Promise.reject(new Error("the holder asks the leader itself")),
         propose: (command, _, { onlyInTerm } = {}) => this.#propose(command, onlyInTerm),
@@ -353,7 +353,7 @@ class Member implements Live<Input & Moment, Output> {
 
   async #prepare(): Promise<void> {
     this.#preparations += 1;
-    await this.#expirer.beforeLeadershipHandover(() => false).catch((error: unknown) => (this.#crash = error));
+    await this.#expirer.beforeLeadershipHandover().catch((error: unknown) => (this.#crash = error));
     this.#preparations -= 1;
   }
 
@@ -438,7 +438,8 @@ const WITHOUT = [
   "data",
   "nextRef",
   "_next",
-  "_offset_",
+  "_records_",
+  "_leases_",
 ];
 
 const softOf = (member: number, inTerm: number, leader: number): SoftState => ({
@@ -708,7 +709,7 @@ export class LeasesModel implements Model {
     const { member, kept, count } = electionOf(argument);
     for (let i = 0; i < count; i++) this.#apply(world, member);
     if (isRestarted) this.#take(world, member, "restart", () => ({ kind: "restart" }));
-    world[LOG] = this.#logs.elect(world[LOG]!, member, kept);
+    world[LOG] = this.#logs.elect(world[LOG]!, member, kept, firstEntryOf);
     this.#learn(world, member);
   }
 
@@ -831,6 +832,9 @@ export class LeasesModel implements Model {
   }
 }
 
+/** As in a real cluster. Without it, no timestamp would outlast the term. */
+const firstEntryOf = (number: number): Uint8Array =>
+  encodeEnvelope(envelopeOf({ kind: "leaseCheckpoint", term: term(number), clock: 0, checkpoints: [] }));
 const kindOf = ({ data }: Entry) => (data.length === 0 ? undefined : decodeEntry(data)[0]!.command.kind);
 const at = (member: number, what: number): number => OF_MEMBERS + 4 * (member - 1) + what;
 /** How many entries the member has, and has applied. */

@@ -98,9 +98,9 @@ export class Logs {
   }
 
   /** The member leads the next term. It has `kept` of the entries that are not committed. */
-  elect(log: number, member: number, kept: number): number {
+  elect(log: number, member: number, kept: number, dataOf = (_term: number): Uint8Array => new Uint8Array()): number {
     const { entries, commit, leaders, members } = this.#states.all[log]!;
-    const first = this.#entry({ term: leaders.length, data: new Uint8Array() });
+    const first = this.#entry({ term: leaders.length, data: dataOf(leaders.length) });
     const state = {
       entries: [...entries.slice(0, commit + kept), first],
       commit,

@@ -22,7 +22,7 @@ import { decodeEnvelope, encodeEnvelope, isCommand } from "../../state-machine/e
 import { lockDelayFor } from "../../state-machine/lock-delay.ts";
 import { CLUSTER_KEY, decodeGeneration, GENERATION_KEY } from "../../state-machine/records.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
-import { decodeTimestamp, encodeTimestamp, TIMESTAMP_KEY, timestampOfCopy } from "../../state-machine/timestamp.ts";
+import { decodeTimestamp, encodeTimestamp, TIMESTAMP_KEY } from "../../state-machine/timestamp-records.ts";
 import { createDataDir, type DataDir, rebaseDataDir } from "../../storage/data-dir.ts";
 import { readSnapshotFile } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
@@ -211,8 +211,7 @@ export async function restoreFounder(
     // As in `createFounder`, nobody must see the state before the last entry is applied.
     state.delete(CLUSTER_KEY);
     state.write(CONF_KEY, encodeConfState(conf));
-    const copy = { ...machine.lessor.counters, term: machine.applied.term, time, timestamp: machine.timestamps.last };
-    machine.timestamps.last = timestampOfCopy(copy, base.term);
+    machine.timestamps.continueCopy(machine.applied.term, base.term, time);
     machine.timestamps.save();
     await state.flush(base);
   } finally {

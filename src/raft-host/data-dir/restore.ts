@@ -3,11 +3,9 @@
  * revisions, users, and leases. Every member of the new cluster must be restored from the same file, with the same options
  * and the same release.
  */
-import { equalBytes } from "../../base/bytes.ts";
 import { badConfig, StoreError } from "../../base/errors.ts";
 import { formatId, type MemberId, type Term } from "../../base/ids.ts";
 import { serialAfter } from "../../lease/lessor.ts";
-import type { Timestamp } from "../../lease/timestamp.ts";
 import type { World } from "../../platform/world.ts";
 import { ANONYMOUS } from "../../protocol/identity.ts";
 import { encodeConfState } from "../../raft/codec.ts";
@@ -25,7 +23,6 @@ import {
 import { StateHash } from "../../state-machine/state-hash.ts";
 import { memberRecords } from "../../state-machine/state-machine.ts";
 import { KEY_SPACE } from "../../state-machine/state-store.ts";
-import { decodeTimestamp, encodeTimestamp, TIMESTAMP_KEY, timestampOfCopy } from "../../state-machine/timestamp.ts";
 import { clearCreation, createDataDir, leftoversOfCreation, probeDataDir } from "../../storage/data-dir.ts";
 import { inspectSnapshot, readSnapshotFile, type SnapshotSummary } from "../../storage/snapshot-file.ts";
 import type { StateRecord } from "../../storage/state-backend.ts";
@@ -186,7 +183,6 @@ async function* recordsOf(
   const reading = readSnapshotFile(source, checksum);
   let meta: StateMachineMeta | undefined;
   const leases = new RestoredLeases(random.bytes(8));
-  let timestamp: Timestamp | undefined;
   try {
     for (;;) {
       const next = await reading.next();
@@ -199,7 +195,6 @@ async function* recordsOf(
       const records: StateRecord[] = [];
       for (const [key, payload] of next.value) {
         if (key[0] === KEY_SPACE.machine && key[1] === MACHINE_KEY[1]) meta = decodeMeta(payload);
-        else if (equalBytes(key, TIMESTAMP_KEY)) timestamp = decodeTimestamp(payload);
         else if (key[0] !== KEY_SPACE.machine || (key[1] !== CLUSTER_KEY[1] && key[1] !== GENERATION_KEY[1])) {
           const kept = restoredPayload(key, payload, withoutUsers);
           if (kept !== undefined && !leases.takes(key, kept)) records.push([key, kept]);
@@ -225,10 +220,9 @@ async function* recordsOf(
   hash.number(compactRevision);
   const restored = { ...found, revision, compactRevision, hashA: hash.a, hashB: hash.b };
   if (bumpRevision > 0) restored.lastSerial = serialAfter(found.lastSerial);
-  yield* leases.records(bumpRevision > 0 ? restored.lastSerial : undefined);
+  const timerSerial = bumpRevision > 0 ? restored.lastSerial : undefined;
+  yield* leases.records({ counters: found, term: expected.term, firstTerm, time, timerSerial });
   yield [[MACHINE_KEY, encodeMeta(restored)]];
-  const first = timestampOfCopy({ ...found, term: expected.term, time, timestamp }, firstTerm);
-  if (first !== undefined) yield [[TIMESTAMP_KEY, encodeTimestamp(first)]];
 }
 
 function snapshotChanged(): StoreError {

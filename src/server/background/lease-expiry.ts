@@ -7,19 +7,19 @@
  */
 import { StoreError } from "../../base/errors.ts";
 import type { Term } from "../../base/ids.ts";
-import { type Checkpoint, type Checkpoints, Expiry, type Renewal } from "../../lease/expiry.ts";
-import { handoverBatches } from "../../lease/handover.ts";
+import { type Checkpoints, Expiry, type Renewal, type TimeUsed } from "../../lease/expiry.ts";
 import type { Lease } from "../../lease/lease.ts";
 import type { Lessor } from "../../lease/lessor.ts";
-import { downtimeSince } from "../../lease/timestamp.ts";
 import { minimumTtl } from "../../lease/ttl.ts";
+import { UNKNOWN } from "../../lease/ttl-clock.ts";
 import { type Clock, detach, type Timer } from "../../platform/clock.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import { endOf } from "../../state-machine/generation-errors.ts";
 import { hasNoHolder, isDedicatedToOnlyKey } from "../../state-machine/put-leases.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
-import { Timestamps } from "./timestamps.ts";
+import { AGE_ERROR_MS, type TimestampAge } from "./timestamp-age.ts";
+import { CHECKPOINTS_MAX, Timestamps } from "./timestamps.ts";
 
 /** The shortest time between two checks of the deadlines, and so how late a lease may expire in a healthy cluster. */
 const ROUND_MS = 250;
@@ -31,19 +31,16 @@ const REVOKES_MAX = 2_048;
 const REVOKED_KEYS_MAX = 8_192;
 /** This many revokes may be in flight with any number of keys, so that large leases share a round trip too. */
 const REVOKES_MIN = 256;
-/** The maximum number of leases in one checkpoint entry, as in etcd. */
-const CHECKPOINTS_MAX = 1_000;
 /** How many leases inherited from an earlier leader get their deadlines per event loop iteration. */
 const LEASES_PER_ITERATION = 2_000;
-/** The maximum number of entries that a leadership handover has in flight. Each write waits for those before it. */
-const HANDOVER_ENTRIES_MAX = 4;
 
 export interface LeaseExpirerOptions {
   readonly clock: Clock;
   readonly heartbeatIntervalMs: number;
   readonly electionTimeoutMs: number;
   readonly leaseCheckpointIntervalMs?: number | undefined;
-  readonly raftHost: Pick<RaftHost, "soft" | "machine" | "lastIndexAtStart" | "propose" | "linearizable">;
+  readonly raftHost: Pick<RaftHost, "soft" | "machine" | "propose" | "linearizable">;
+  readonly timestampAge: Pick<TimestampAge, "agreed">;
 }
 
 /** This member as the primary lessor of one term: from the first applied entry of that term, while it is the leader. */
@@ -53,12 +50,10 @@ export interface Primary {
   readonly timestamps: Timestamps;
   /** By slot, the callers that wait for a revoke. */
   readonly revokeWaiters: Map<number, Set<() => void>>;
-  /** By slot, the removals of lease checkpoints that are in flight. */
-  readonly clearing: Map<number, Promise<void>>;
   /** How many keys the revokes in flight delete, as counted when each was proposed. */
   keysInFlight: number;
-  /** Set until all entries of a leadership handover are settled. */
-  handover: Promise<void> | undefined;
+  /** Set until the keys that have expired before this term are deleted, or this member is no longer the primary lessor. */
+  catchingUp: PromiseWithResolvers<void> | undefined;
 }
 
 export class LeaseExpirer implements RaftHostObserver {
@@ -71,10 +66,6 @@ export class LeaseExpirer implements RaftHostObserver {
   /** The last round up to which this member had run without a pause, since a quorum confirmed its leadership. */
   #confirmedAt = -Infinity;
   #stopped = false;
-  /** Then the cluster has run since this member's start, and no later election ends a stop. */
-  #hasSeenLeader = false;
-  /** Set from `catchUp` until the keys that have expired during the stop are gone. */
-  #catchingUp: PromiseWithResolvers<void> | undefined;
 
   constructor(options: LeaseExpirerOptions) {
     this.#options = options;
@@ -84,10 +75,6 @@ export class LeaseExpirer implements RaftHostObserver {
     return this.#primary;
   }
 
-  get isCatchingUp(): boolean {
-    return this.#catchingUp !== undefined;
-  }
-
   start(): void {
     this.onSnapshotInstalled(this.#options.raftHost.machine);
   }
@@ -95,26 +82,6 @@ export class LeaseExpirer implements RaftHostObserver {
   stop(): void {
     this.#stopped = true;
     this.#demote();
-    this.#endCatchUp();
-  }
-
-  /**
-   * For a sole voter at its start. Resolves once the keys that have expired during the stop are gone, because the first
-   * request may be for one of them. It waits for this member to lead only if `isCandidate`, and for at most an election
-   * timeout. `isCatchingUp` outlasts that.
-   */
-  async catchUp(isCandidate: boolean): Promise<void> {
-    const { clock, raftHost, electionTimeoutMs } = this.#options;
-    const { timestamps, lessor, applied } = raftHost.machine;
-    // After a crash, the only timestamp may be among the entries that are not applied yet.
-    const mayHaveTimestamp = timestamps.last !== undefined || applied.index < raftHost.lastIndexAtStart;
-    if (this.#stopped || !mayHaveTimestamp || lessor.size === 0) return;
-    const { promise } = (this.#catchingUp = Promise.withResolvers<void>());
-    if (this.#primary !== undefined) this.#checkCaughtUp(this.#primary);
-    else if (!isCandidate) return;
-    const noLeader = Promise.withResolvers<void>();
-    const timer = clock.after(electionTimeoutMs, () => this.#primary === undefined && noLeader.resolve());
-    await Promise.race([promise, noLeader.promise]).finally(() => timer.cancel());
   }
 
   /** All lease checkpoints of earlier leaders are applied now. */
@@ -133,6 +100,7 @@ export class LeaseExpirer implements RaftHostObserver {
         this.#scheduleRound();
       },
       grantedToKey: () => this.#primary?.timestamps.schedule(),
+      lostHolder: (lease) => this.#restartClockOf(lease),
       revoked: (lease) => {
         if (this.#primary === undefined) return;
         this.#primary.expiry.revoked(lease);
@@ -144,55 +112,66 @@ export class LeaseExpirer implements RaftHostObserver {
   /** Promotes this member to primary lessor if it is now the leader, and demotes it if it no longer is. */
   onRoleChange(): void {
     if (this.#stopped) return;
-    const { clock, raftHost, electionTimeoutMs, leaseCheckpointIntervalMs } = this.#options;
+    const { clock, raftHost, electionTimeoutMs, leaseCheckpointIntervalMs, timestampAge } = this.#options;
     const { machine, soft } = raftHost;
     const { role, term } = soft;
     if (this.#primary !== undefined && !this.isCurrent(this.#primary)) this.#demote();
-    if (role !== "leader" && soft.leader !== undefined) {
-      this.#hasSeenLeader = true;
-      this.#endCatchUp();
-    }
     if (this.#primary !== undefined || role !== "leader") return;
     // All lease checkpoints of earlier leaders come before the first entry of this term.
     if (machine.applied.term !== term) return;
-    const expiry = new Expiry(machine.lessor, clock.now(), {
-      isDedicated: (lease) => hasNoHolder(machine.store, lease),
-      downtimeOf: this.#hasSeenLeader ? undefined : downtimeOfLeases(machine, clock.wallNow()),
+    const { lessor, store } = machine;
+    const inherits = machine.timestamps.inherited !== undefined && lessor.size > 0;
+    const timestamps = new Timestamps({
+      clock,
+      lessor,
+      age: inherits ? timestampAge.agreed() : undefined,
+      commit: (checkpoints) => this.#commit(primary, { clock: expiry.clockAt(clock.now()), checkpoints }),
+    });
+    const expiry = new Expiry(lessor, clock.now(), {
+      isDedicated: (lease) => hasNoHolder(store, lease),
+      timeUsedBy: inherits ? this.#timeUsed(timestamps) : undefined,
       minimumTtl: minimumTtl(electionTimeoutMs),
       checkpointIntervalMs: leaseCheckpointIntervalMs,
     });
-    this.#hasSeenLeader = true;
-    const primary: Primary = {
-      term,
-      expiry,
-      timestamps: new Timestamps(clock, machine.lessor, async () => {
-        if (!this.#hasEnded) await this.#commitTimestamp(primary, []);
-      }),
-      revokeWaiters: new Map(),
-      clearing: new Map(),
-      keysInFlight: 0,
-      handover: undefined,
-    };
+    const catchingUp = inherits ? Promise.withResolvers<void>() : undefined;
+    const primary: Primary = { term, expiry, timestamps, revokeWaiters: new Map(), keysInFlight: 0, catchingUp };
     this.#primary = primary;
-    // The last timestamp is from another clock, which this leader cannot watch for steps.
-    if (machine.timestamps.last !== undefined) primary.timestamps.schedule();
-    this.#adopt(primary);
+    this.scheduleTimestamp();
+    if (timestamps.aging === undefined) this.#adopt(primary);
+    else
+      detach(
+        clock,
+        timestamps.aging.then(() => this.#adopt(primary)),
+      );
   }
 
-  /** Checkpoints the keys with a `ttl`, so that the next leader does not start them again. Concurrent callers share this. */
-  async beforeLeadershipHandover(isOver: () => boolean): Promise<void> {
+  /** A member that has joined, or has been away, has measured too little of the last timestamp's age. */
+  onMembersChanged(): void {
+    this.scheduleTimestamp();
+  }
+
+  onPeerConnected(): void {
+    this.scheduleTimestamp();
+  }
+
+  /** Replaces the last timestamp soon, if there is one. */
+  scheduleTimestamp(): void {
+    if (this.#hasEnded) this.#primary?.timestamps.stop();
+    if (this.#options.raftHost.machine.timestamps.last !== undefined) this.#primary?.timestamps.schedule();
+  }
+
+  /** Writes a last timestamp. It covers the newest keys, and advances the lease clock for the records of `initializeOnce`. */
+  async beforeLeadershipHandover(): Promise<void> {
     const primary = this.#primary;
-    if (primary === undefined || !this.isCurrent(primary)) return;
-    primary.handover ??= this.#checkpointDedicated(primary, isOver).finally(() => {
-      primary.handover = undefined;
-    });
-    await primary.handover;
+    const { timestamps, lessor } = this.#options.raftHost.machine;
+    if (primary === undefined || !this.isCurrent(primary) || lessor.size === 0) return;
+    if (timestamps.last !== undefined || primary.timestamps.isNeeded) await this.#proposeExtraEntry(primary, []);
   }
 
   /** Proposes a checkpoint of the lease now, if this member is the primary lessor. */
   checkpoint(lease: Lease): void {
     const primary = this.#primary;
-    if (primary !== undefined && this.isCurrent(primary)) void this.#proposeHandoverEntry(primary, [lease]);
+    if (primary !== undefined && this.isCurrent(primary)) void this.#proposeExtraEntry(primary, [lease]);
   }
 
   /** Whether this member is still the primary lessor of that term. Check it after each `await`. */
@@ -211,35 +190,43 @@ export class LeaseExpirer implements RaftHostObserver {
     return () => waiting.delete(callback);
   }
 
-  /** Moves the lease's deadline. If the log must know of that first, returns "checkpointed": call `clearCheckpoint`. */
-  renew({ expiry, timestamps }: Primary, lease: Lease, arrivedAt: number): Renewal {
+  /** Moves the lease's deadline. If the log must know of that first, returns "checkpointed": call `Timestamps.renew`. */
+  renew({ term, expiry, timestamps }: Primary, lease: Lease, arrivedAt: number): Renewal {
+    const { machine } = this.#options.raftHost;
     const renewal = expiry.renew(lease, arrivedAt);
-    if (renewal !== "renewed" || timestamps.covers(arrivedAt)) return renewal;
-    return isDedicatedToOnlyKey(this.#options.raftHost.machine.store, lease) ? "checkpointed" : renewal;
+    if (renewal !== "renewed" || !hasNoHolder(machine.store, lease)) return renewal;
+    const isCovered = machine.timestamps.ttlClock.covers(lease, { term, offsetMs: timestamps.offsetAt(arrivedAt) });
+    return isCovered ? renewal : "checkpointed";
   }
 
-  /** Proposes to remove the lease's checkpoint. Concurrent callers share one proposal. */
-  clearCheckpoint(primary: Primary, { id, serial, slot }: Lease): Promise<void> {
-    const { clearing, timestamps } = primary;
-    const pending = clearing.get(slot);
-    if (pending !== undefined) return pending;
-    const commit = () => this.#commitTimestamp(primary, [{ id, serial, remainingTtl: 0 }]);
-    const done = timestamps.forRenewal(commit).finally(() => clearing.delete(slot));
-    clearing.set(slot, done);
-    return done;
+  /** Call this at the start of the term. */
+  #timeUsed(timestamps: Timestamps): (lease: Lease) => TimeUsed | undefined {
+    const { store, lessor, timestamps: stored } = this.#options.raftHost.machine;
+    const last = { ttlClock: stored.ttlClock.reading.ttlClock, leaseClock: lessor.clock };
+    return (lease) => {
+      if (!hasNoHolder(store, lease)) return undefined;
+      const found = stored.ttlClock.startOf(lease);
+      if (found === UNKNOWN) this.#restartClockOf(lease);
+      const start = found ?? UNKNOWN;
+      // A half-done job of `initializeOnce` must resume after a stop. The lease clock is rounded down.
+      if (!isDedicatedToOnlyKey(store, lease))
+        return { ms: 1_000 * (last.leaseClock - start.leaseClock - 1), downtimeMs: undefined };
+      return { ms: last.ttlClock - start.ttlClock, downtimeMs: Math.max(0, timestamps.inheritedAgeMs - AGE_ERROR_MS) };
+    };
   }
 
-  #commitTimestamp(primary: Primary, checkpoints: readonly Checkpoint[]): Promise<void> {
-    return this.#commit(primary, { clock: primary.expiry.clockAt(this.#options.clock.now()), checkpoints });
+  /** Gives the lease a start on the TTL clock. If that fails, the next leader tries again. */
+  #restartClockOf(lease: Lease): void {
+    this.#primary?.timestamps.renew(lease).catch(() => {});
   }
 
-  /** Each entry has a timestamp, because the last one must be of the same moment as the lease clock. */
-  #commit({ term, timestamps }: Primary, { clock, checkpoints }: Checkpoints): Promise<void> {
-    return timestamps.write(async (timestamp) => {
-      const command = { kind: "leaseCheckpoint", term, clock, checkpoints: [...checkpoints, timestamp] } as const;
-      const { outcome } = await this.#options.raftHost.propose(command, Infinity, { onlyInTerm: term });
-      if (!outcome.ok) throw outcome.error;
-    });
+  /** Each entry has a timestamp, because the last one must not be older than the lease clock. */
+  async #commit({ term, timestamps }: Primary, { clock, checkpoints }: Checkpoints): Promise<void> {
+    if (timestamps.aging !== undefined) await timestamps.aging;
+    const all = [...checkpoints, ...timestamps.now()];
+    const command = { kind: "leaseCheckpoint", term, clock, checkpoints: all } as const;
+    const { outcome } = await this.#options.raftHost.propose(command, Infinity, { onlyInTerm: term });
+    if (!outcome.ok) throw outcome.error;
   }
 
   /** Sleeps until the next deadline. Call this whenever that may have become earlier. */
@@ -334,13 +321,8 @@ export class LeaseExpirer implements RaftHostObserver {
     return endOf(this.#options.raftHost.machine.generation) !== undefined;
   }
 
-  #checkCaughtUp({ expiry }: Primary): void {
-    if (expiry.isCaughtUp() || this.#hasEnded) this.#endCatchUp();
-  }
-
-  #endCatchUp(): void {
-    this.#catchingUp?.resolve();
-    this.#catchingUp = undefined;
+  #checkCaughtUp(primary: Primary): void {
+    if (primary.catchingUp !== undefined && (primary.expiry.isCaughtUp() || this.#hasEnded)) endCatchUp(primary);
   }
 
   #checkpointDue(primary: Primary): void {
@@ -354,7 +336,7 @@ export class LeaseExpirer implements RaftHostObserver {
       this.#scheduleRound();
     };
     // If the proposal is lost, a later round proposes the checkpoints again. If it is applied after the lease was
-    // renewed, the keep-alive undoes it (`clearCheckpoint`). Only the end of the term makes its outcome unknown.
+    // renewed, the keep-alive undoes it (`Timestamps.renew`). Only the end of the term makes its outcome unknown.
     this.#commit(primary, due).then(
       () => settled("applied"),
       (error) => {
@@ -363,29 +345,16 @@ export class LeaseExpirer implements RaftHostObserver {
     );
   }
 
-  async #checkpointDedicated(primary: Primary, isOver: () => boolean): Promise<void> {
-    const { clock, raftHost } = this.#options;
-    const { lessor, store } = raftHost.machine;
-    const inFlight: Promise<void>[] = [];
-    for (const batch of handoverBatches(lessor, (lease) => hasNoHolder(store, lease), CHECKPOINTS_MAX)) {
-      if (batch === "pause") await new Promise<void>((resolve) => clock.defer(resolve));
-      else inFlight.push(this.#proposeHandoverEntry(primary, batch));
-      if (inFlight.length === HANDOVER_ENTRIES_MAX) await inFlight.shift();
-      if (isOver() || !this.isCurrent(primary)) break;
-    }
-    await Promise.all(inFlight);
-  }
-
   /** Never rejects. The leases of a rejected entry get no checkpoint. */
-  async #proposeHandoverEntry(primary: Primary, leases: readonly Lease[]): Promise<void> {
+  async #proposeExtraEntry(primary: Primary, leases: readonly Lease[]): Promise<void> {
     const { expiry } = primary;
-    const entry = expiry.handoverEntry(leases, this.#options.clock.now());
+    const entry = expiry.extraEntry(leases, this.#options.clock.now());
     try {
       await this.#commit(primary, entry);
     } catch (error) {
       if (!isRejected(error)) return;
     }
-    expiry.handoverEntrySettled(entry);
+    expiry.extraEntrySettled(entry);
   }
 
   #adopt(primary: Primary): void {
@@ -400,18 +369,16 @@ export class LeaseExpirer implements RaftHostObserver {
     if (primary === undefined) return;
     this.#primary = undefined;
     primary.timestamps.stop();
-    this.#endCatchUp();
+    endCatchUp(primary);
     this.#nextRound?.timer.cancel();
     this.#nextRound = undefined;
     for (const slot of primary.revokeWaiters.keys()) wakeRevokeWaiters(primary, slot);
   }
 }
 
-/** For the first leader after a stop. Only a key with a `ttl` loses time: other leases have a holder, who could not renew them. */
-function downtimeOfLeases(machine: StateMachine, wallNow: number): ((lease: Lease) => number) | undefined {
-  const { timestamps, lessor, store } = machine;
-  const downtime = timestamps.inherited && downtimeSince(timestamps.inherited, wallNow, lessor.counters.lastSerial);
-  return downtime && ((lease) => (downtime.covers(lease) && isDedicatedToOnlyKey(store, lease) ? downtime.ms : 0));
+function endCatchUp(primary: Primary): void {
+  primary.catchingUp?.resolve();
+  primary.catchingUp = undefined;
 }
 
 function wakeRevokeWaiters({ revokeWaiters }: Primary, slot: number): void {

@@ -128,7 +128,7 @@ export class Dispatcher {
         const timeoutMs = call.callerDeadline - now;
         this.#run(handler, request, { ...call, timeoutMs, deadline, encoded: undefined }, caller);
       },
-      reject: (error) => caller.reject(error),
+      reject: (error) => caller.reject(this.#responder.explainError(error)),
     });
   }
 }

@@ -150,7 +150,7 @@ export class PrimaryLessorService implements RaftHostObserver {
           await this.#waitForRevoke(primary, lease, deadline);
           break;
         case "checkpointed":
-          await this.#withDeadline(this.#expirer.clearCheckpoint(primary, lease), deadline);
+          await this.#withDeadline(primary.timestamps.renew(lease), deadline);
           break;
         case "renewed":
           await raftHost.linearizable(deadline, id);
@@ -179,7 +179,7 @@ export class PrimaryLessorService implements RaftHostObserver {
     isAnonymous: boolean,
   ): Promise<LeaseTimeToLiveResult> {
     const { clock, raftHost } = this.#options;
-    const primary = await this.#primary(deadline, isAnonymous);
+    const primary = await this.#caughtUpPrimary(deadline, isAnonymous);
     // etcd skips this round trip. But a new leader may have revoked or renewed the lease already.
     await raftHost.linearizable(deadline);
     // Wait until no entry is half applied: a lease may have lost only some of its keys.
@@ -199,7 +199,7 @@ export class PrimaryLessorService implements RaftHostObserver {
     isAnonymous: boolean,
   ): Promise<LeasesResult> {
     const { clock, raftHost } = this.#options;
-    const primary = await this.#primary(deadline, isAnonymous);
+    const primary = await this.#caughtUpPrimary(deadline, isAnonymous);
     await raftHost.linearizable(deadline);
     this.#requireCurrent(primary);
     const most = limit <= 0 ? DETAILS_MAX : Math.min(limit, DETAILS_MAX);
@@ -261,6 +261,13 @@ export class PrimaryLessorService implements RaftHostObserver {
     if (isRejected()) throw unauthenticated(ANONYMOUS);
     const { primary } = this.#expirer;
     if (primary?.term !== term) throw new StoreError("NOT_LEADER");
+    return primary;
+  }
+
+  /** Like `#primary`, but also waits until the keys that have expired before its term are deleted. */
+  async #caughtUpPrimary(deadline: number, isAnonymous: boolean): Promise<Primary> {
+    const primary = await this.#primary(deadline, isAnonymous);
+    if (primary.catchingUp !== undefined) await this.#withDeadline(primary.catchingUp.promise, deadline);
     return primary;
   }
 

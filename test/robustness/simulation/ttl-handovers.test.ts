@@ -1,4 +1,4 @@
-/** What a planned handover and a crash add to a key with a `ttl` (docs/internals/design/locks.md#lease-clock). */
+/** What a planned handover and a crash add to a key with a `ttl` (docs/internals/design/locks.md#ttl-clock). */
 import { describe, expect, test } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
@@ -109,21 +109,21 @@ test("a key gets its whole ttl from a renewal after a failed transfer", async ()
   const heal = partition(rig, [target!], [host]);
   await rig.world.settle(client.moveLeader(rig.stateOf(target!).id, { timeoutMs: 1_500 }).catch(() => {}));
   heal();
-  expect([rig.replicas.leader, lease!.expiresAt > 0]).toEqual([host, true]);
+  expect(rig.replicas.leader).toBe(host);
   const deadline = rig.world.clock.now() + 20_000;
   await rig.world.settle(client.lease.keepAliveOnce(lease!.id));
   rig.replicas.kill(host);
   await expectEnd(rig, deadline, HANDOVER_MS);
 });
 
-test("after a crash, a key gets what its last checkpoint has left", async () => {
+test("a crash after a handover adds no more than the handover", async () => {
   const rig = await started(7, THREE);
   const deadline = await putWithTtl(rig, 30);
   await runUntil(rig, deadline - 15_000);
   await moveLeader(rig);
   await rig.world.runFor(5_000);
   rig.replicas.kill(rig.replicas.leader!);
-  await expectEnd(rig, deadline, 5_000 + 2 * HANDOVER_MS);
+  await expectEnd(rig, deadline, HANDOVER_MS);
 });
 
 describe("the preparation of a handover", () => {

@@ -1,6 +1,6 @@
 /**
  * A stop of the cluster counts for keys with a `ttl`, and for nothing else
- * (docs/internals/design/locks.md#lease-clock).
+ * (docs/internals/design/locks.md#ttl-clock).
  */
 import { describe, expect, test } from "vitest";
 import { randomInt } from "../../../src/base/prng.ts";

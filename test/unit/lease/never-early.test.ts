@@ -7,7 +7,6 @@ import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { prng, type RandomSource, randomInt } from "../../../src/base/prng.ts";
 import { type Checkpoints, Expiry, type ExpiryOptions } from "../../../src/lease/expiry.ts";
-import { handoverBatches } from "../../../src/lease/handover.ts";
 import type { Lease } from "../../../src/lease/lease.ts";
 import { testSeed } from "../../support/seed.ts";
 import { emptyLessor } from "./records.ts";
@@ -161,9 +160,10 @@ class Cluster {
   #prepareLeadershipHandover(member: Member): void {
     const { expiry, lessor, leadsIn } = member;
     if (expiry === undefined) return;
-    for (const batch of handoverBatches(lessor, optionsOf(leadsIn!).isDedicated, 2)) {
-      if (batch === "pause") continue;
-      this.#propose(member, { kind: "handover", entry: expiry.handoverEntry(batch, this.#clock(member)) });
+    const leases = [...lessor.leases()].filter(optionsOf(leadsIn!).isDedicated);
+    for (let first = 0; first < leases.length; first += 2) {
+      const entry = expiry.extraEntry(leases.slice(first, first + 2), this.#clock(member));
+      this.#propose(member, { kind: "handover", entry });
     }
   }
 
@@ -217,7 +217,7 @@ class Cluster {
         lessor.advanceClock(entry.entry.clock);
         for (const checkpoint of entry.entry.checkpoints) lessor.checkpoint(checkpoint, checkpoint.remainingTtl);
         this.seen.handedOver += entry.entry.checkpoints.length;
-        expiry?.handoverEntrySettled(entry.entry);
+        expiry?.extraEntrySettled(entry.entry);
         break;
       case "clear":
         if (lessor.lookup(entry.id) !== undefined) lessor.checkpoint(lessor.lookup(entry.id)!, 0);

@@ -2,18 +2,19 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { type LeaseId, leaseId, logIndex, memberId, NO_LEASE, term } from "../../../src/base/ids.ts";
-import { SLOTS_PER_SLICE } from "../../../src/lease/handover.ts";
 import { NO_CHECKPOINT } from "../../../src/lease/lease.ts";
 import type { LeaseGrantRequest } from "../../../src/protocol/requests.ts";
+import { dedicatedLease, RECORD_PREFIX } from "../../../src/protocol/ttl-puts.ts";
 import type { SoftState } from "../../../src/raft/ready.ts";
 import { LeaseExpirer, type LeaseExpirerOptions } from "../../../src/server/background/lease-expiry.ts";
 import { grantCommand } from "../../../src/server/services/lease.ts";
 import { PrimaryLessorService, type PrimaryLessorServiceOptions } from "../../../src/server/services/primary-lessor.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
+import { encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
 import type { Applied } from "../../../src/state-machine/state-machine.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { failure } from "../../support/failure.ts";
-import { Member, put } from "../../support/state.ts";
+import { envelopeOf, Member, put } from "../../support/state.ts";
 
 const ELECTION_MS = 1_000;
 const SELF = memberId(1n);
@@ -37,6 +38,8 @@ class Rig {
   readonly sent: bigint[] = [];
   /** Milliseconds for which the process was paused. */
   stalledMs = 0;
+  /** What a quorum has measured for the last timestamp. */
+  age = Promise.resolve(0);
 
   constructor() {
     // The first entry of term 1.
@@ -54,6 +57,7 @@ class Rig {
       },
       heartbeatIntervalMs: 100,
       electionTimeoutMs: ELECTION_MS,
+      timestampAge: { agreed: () => this.age },
       raftHost: {
         get soft() {
           return rig.soft;
@@ -61,7 +65,6 @@ class Rig {
         get machine() {
           return rig.member.machine;
         },
-        lastIndexAtStart: logIndex(0),
         atBoundary: (callback) => callback(),
         callPeer: (to) => {
           this.sent.push(to);
@@ -93,7 +96,16 @@ class Rig {
 
   /** Applies a proposal to the state machine, and resolves it. */
   apply({ command, settled }: Proposed): void {
-    settled.resolve(this.member.apply(command));
+    settled.resolve(this.write(command));
+  }
+
+  /** Applies a command in the current term. */
+  write(command: Command): Applied {
+    const { machine } = this.member;
+    const index = logIndex(machine.applied.index + 1);
+    const data = encodeEnvelope(envelopeOf(command, index));
+    machine.begin({ index, term: this.soft.term, data, isAwaited: () => true });
+    return machine.step(Infinity)!;
   }
 
   run(ms: number): Promise<void> {
@@ -271,144 +283,197 @@ test("retries a rejected entry with checkpoints in the next round", async () => 
   await rig.run(301_000);
   rig.proposed.shift()!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
   await rig.run(1_000);
-  expect(rig.proposed).toMatchObject([{ command: { checkpoints: [{ id: leaseId(100n) }, { id: NO_LEASE }] } }]);
+  expect(rig.proposed).toMatchObject([
+    { command: { checkpoints: [{ id: leaseId(100n) }, { id: NO_LEASE }, { id: NO_LEASE }] } },
+  ]);
 });
 
-describe("a handover", () => {
-  /** A leader with keys that have a `ttl`. Returns the lease of the first. */
-  function withKeys(count: number, ttl: number = 60): { readonly rig: Rig; readonly id: LeaseId } {
+describe("keys with a ttl", () => {
+  /** A leader with such keys. Returns their leases. */
+  function withKeys(count: number, ttl = 60) {
     const rig = new Rig();
     rig.expirer.onRoleChange();
-    for (let i = 0; i < count; i++) rig.member.apply(put(`key/${i}`, "", { ttl }));
-    return { rig, id: rig.member.machine.lessor.at(1)!.id };
+    for (let i = 0; i < count; i++) rig.write(put(`key/${i}`, "", { ttl }));
+    const ids = Array.from(rig.member.machine.lessor.leases(), ({ id }) => id);
+    return { rig, ids, id: ids[0]! };
   }
 
-  /** Lets time pass, and applies the timestamps that follow the puts. */
-  async function pass(rig: Rig, ms: number): Promise<void> {
-    await rig.run(ms);
-    for (const proposed of rig.proposed.splice(0)) {
-      expect(proposed.command).toMatchObject({ checkpoints: [{ id: NO_LEASE }] });
-      rig.apply(proposed);
-    }
-  }
-
-  /** Applies all entries of the preparation. Returns the number of checkpoints in each. */
-  async function prepare(rig: Rig, isOver: () => boolean = () => false): Promise<number[]> {
+  /** Lets time pass, and applies all proposals. Returns how many leases each entry with checkpoints has named. */
+  async function pass(rig: Rig, ms: number) {
     const sizes: number[] = [];
-    let isDone = false;
-    void rig.expirer.beforeLeadershipHandover(isOver).then(() => (isDone = true));
-    while (!isDone) {
+    for (let left = ms; left > 0; left -= 100) {
+      await rig.run(100);
       for (const proposed of rig.proposed.splice(0)) {
         const { command } = proposed;
         if (command.kind === "leaseCheckpoint")
           sizes.push(command.checkpoints.filter(({ id }) => id !== NO_LEASE).length);
         rig.apply(proposed);
       }
-      await rig.run(1);
     }
     return sizes;
   }
 
-  /** What a new leader gives the lease, in seconds. */
-  function inherited(rig: Rig, id: LeaseId): number {
-    const { machine } = rig.member;
-    rig.expirer.onSnapshotInstalled(machine);
-    rig.expirer.onRoleChange();
-    return rig.expirer.primary!.expiry.timeToLive(machine.lessor.lookup(id), rig.world.clock.now() + rig.stalledMs).ttl;
+  /** Makes the member the leader of the next term. A quorum has measured `ageMs` for the last timestamp. */
+  async function elect(rig: Rig, ageMs: number | Promise<number>) {
+    rig.age = Promise.resolve(ageMs);
+    rig.soft = { ...rig.soft, term: term(rig.soft.term + 1) };
+    rig.proposed.length = 0;
+    rig.write({ kind: "leaseCheckpoint", term: rig.soft.term, clock: 0, checkpoints: [] });
+    rig.expirer.onTermApplied();
+    await rig.run(0);
   }
 
-  test("passes on the time that a key has left, rounded up, and checkpoints the key only once", async () => {
-    const { rig } = withKeys(1, 600);
-    await rig.run(500);
-    rig.member.apply(put("later", "", { ttl: 60 }));
-    const { id } = rig.member.machine.lessor.at(2)!;
-    await pass(rig, 20_200);
-    expect(await prepare(rig)).toEqual([1, 1]);
-    // It has 39.8 s left. Its deadline is rounded up, and the lease clock down.
-    expect(inherited(rig, id)).toBe(41);
-    await pass(rig, 30_100);
-    expect(await prepare(rig)).toEqual([0, 0]);
-    expect(inherited(rig, id)).toBe(11);
+  const left = (rig: Rig, id: LeaseId) =>
+    rig.expirer.primary!.expiry.timeToLive(rig.member.machine.lessor.lookup(id), rig.world.clock.now()).ttl;
+  const keepAlive = (rig: Rig, id: LeaseId) => rig.service.serve({ kind: "leaseKeepAlive", id }, Infinity);
+
+  test("need one timestamp, and no checkpoints, also for a handover", async () => {
+    const { rig } = withKeys(2_500);
+    expect(await pass(rig, 20_000)).toEqual([0]);
+    void rig.expirer.beforeLeadershipHandover();
+    expect(await pass(rig, 100)).toEqual([0]);
   });
 
-  test("gives an overdue key only the minimum TTL", async () => {
-    const { rig, id } = withKeys(1);
-    rig.stalledMs = 70_000;
-    await prepare(rig);
-    expect(inherited(rig, id)).toBe(2);
-  });
-
-  test("proposes nothing for an ordinary lease, or for a dedicated one with a second key", async () => {
-    const { rig, id } = withKeys(1);
-    rig.member.apply(put("second", "", { lease: id }));
+  test("an ordinary lease needs no timestamp", async () => {
+    const { rig } = withKeys(0);
     rig.grant(1, 60);
-    rig.member.apply(put("locks/64", "", { lease: leaseId(100n) }));
-    await pass(rig, 20_000);
-    expect(await prepare(rig)).toEqual([]);
+    rig.write(put("locks/64", "", { lease: leaseId(100n) }));
+    void rig.expirer.beforeLeadershipHandover();
+    expect(await pass(rig, 20_000)).toEqual([]);
   });
 
-  test("does not shorten a lease that has got a second key since its checkpoint", async () => {
-    const { rig, id } = withKeys(1);
+  test("each gets what it has left from a new leader, and the rounding does not add up", async () => {
+    const { rig, id } = withKeys(1, 100);
     await pass(rig, 20_000);
-    await prepare(rig);
-    rig.member.apply(put("second", "", { lease: id }));
-    expect(inherited(rig, id)).toBe(60);
+    rig.write(put("later", "", { ttl: 100 }));
+    const later = rig.member.machine.lessor.at(2)!.id;
+    await pass(rig, 1_000);
+    await elect(rig, 9_000);
+    expect([left(rig, id), left(rig, later)]).toEqual([72, 92]);
+    for (let count = 0; count < 10; count++) {
+      await pass(rig, 2_000);
+      await elect(rig, 2_000);
+    }
+    expect([left(rig, id), left(rig, later)]).toEqual([52, 72]);
   });
 
-  test("makes a keep-alive remove a checkpoint that is still in flight", async () => {
+  test("a key that is newer than the last timestamp loses no time, even if its timer starts after the next one", async () => {
+    const { rig } = withKeys(1);
+    await pass(rig, 100);
+    rig.write(put("newer", "", { ttl: 60 }));
+    const { id } = rig.member.machine.lessor.at(2)!;
+    await elect(rig, 3_600_000);
+    await pass(rig, 100);
+    await elect(rig, 0);
+    expect(left(rig, id)).toBe(60);
+  });
+
+  test("no timestamp is written, and no time to live is told, before the age is known", async () => {
+    const { rig, id } = withKeys(1);
+    await pass(rig, 100);
+    const age = Promise.withResolvers<number>();
+    await elect(rig, age.promise);
+    const told = rig.service.serve({ kind: "leaseTimeToLive", id }, Infinity);
+    expect(await pass(rig, 900)).toEqual([]);
+    age.resolve(30_000);
+    expect(await pass(rig, 100)).toEqual([0]);
+    expect(await told).toMatchObject({ ttl: 31 });
+  });
+
+  test("concurrent keep-alives share an entry, which covers the next second of these leases only", async () => {
+    const { rig, ids } = withKeys(1_201);
+    await pass(rig, 30_000);
+    const [other, ...renewed] = ids;
+    for (const expected of [[1_000, 200], []]) {
+      const all = Promise.all(renewed.map((id) => keepAlive(rig, id)));
+      expect(await pass(rig, 100)).toEqual(expected);
+      await all;
+    }
+    await elect(rig, 10_000);
+    expect([left(rig, other!), left(rig, renewed[0]!)]).toEqual([22, 52]);
+  });
+
+  test("a key whose lease has a second key loses no time", async () => {
     const { rig, id } = withKeys(1);
     await pass(rig, 20_000);
-    void rig.expirer.beforeLeadershipHandover(() => false);
-    const alive = rig.service.serve({ kind: "leaseKeepAlive", id }, 100_000);
-    await rig.run(0);
-    for (const proposed of rig.proposed) rig.apply(proposed);
-    expect(await rig.world.settle(alive)).toMatchObject({ ttl: 60 });
-    expect(inherited(rig, id)).toBe(60);
+    rig.write(put("second", "", { lease: id }));
+    await elect(rig, 20_000);
+    expect(left(rig, id)).toBe(60);
+  });
+
+  test.for([false, true])(
+    "a key starts again when it is the only one again (its leader crashes: %s)",
+    async (crashes) => {
+      const { rig, id } = withKeys(1);
+      rig.write(put("second", "", { lease: id }));
+      await pass(rig, 20_000);
+      await keepAlive(rig, id);
+      rig.write({ kind: "deleteRange", key: new TextEncoder().encode("second") });
+      if (crashes) await elect(rig, 20_000);
+      expect(left(rig, id)).toBe(60);
+      expect(await pass(rig, 100)).toContain(1);
+      await elect(rig, 20_000);
+      expect(left(rig, id)).toBe(42);
+    },
+  );
+
+  test("only the time with a leader counts for a record of initializeOnce", async () => {
+    const { rig } = withKeys(0);
+    const lease = dedicatedLease(RECORD_PREFIX, 1);
+    rig.write(put("once", "", { lease, ttl: 60 }));
+    await pass(rig, 20_000);
+    void rig.expirer.beforeLeadershipHandover();
+    await pass(rig, 100);
+    await elect(rig, 3_600_000);
+    expect(left(rig, lease)).toBe(41);
+  });
+
+  test("a key with a checkpoint of version 0.2.0 keeps a stop over the next election", async () => {
+    const { rig, id } = withKeys(1, 86_400);
+    const checkpoints = [
+      { id, serial: 1, remainingTtl: 10_000 },
+      { id: NO_LEASE, serial: 1, remainingTtl: 1 },
+    ];
+    rig.write({ kind: "leaseCheckpoint", term: term(1), clock: 76_400, checkpoints });
+    await elect(rig, 3_601_000);
+    await pass(rig, 1_000);
+    await elect(rig, 0);
+    expect(left(rig, id)).toBe(6_400);
+  });
+});
+
+describe("an extra checkpoint", () => {
+  async function proposed(count: number) {
+    const rig = new Rig();
+    rig.expirer.onRoleChange();
+    await rig.run(300);
+    rig.grant(count, 60);
+    await rig.run(20_200);
+    const leases = [...rig.member.machine.lessor.leases()];
+    return { rig, leases, propose: () => leases.forEach((lease) => void rig.expirer.checkpoint(lease)) };
+  }
+
+  test("has the time that the lease has left, rounded up", async () => {
+    const { rig, propose } = await proposed(1);
+    propose();
+    expect(rig.proposed).toMatchObject([{ command: { clock: 20, checkpoints: [{ remainingTtl: 41 }, {}, {}] } }]);
+  });
+
+  test("does not give an overdue lease its whole TTL again", async () => {
+    const { rig, propose } = await proposed(1);
+    rig.stalledMs = 70_000;
+    propose();
+    expect(rig.proposed).toMatchObject([{ command: { checkpoints: [{ remainingTtl: 1 }, {}, {}] } }]);
   });
 
   test("lets a keep-alive pass a rejected entry, but not one with an unknown outcome", async () => {
-    const { rig } = withKeys(2);
-    await pass(rig, 20_000);
-    const prepared = rig.expirer.beforeLeadershipHandover(() => false);
+    const { rig, leases, propose } = await proposed(2);
+    propose();
     rig.proposed[0]!.settled.reject(new StoreError("TOO_MANY_REQUESTS"));
     rig.proposed[1]!.settled.reject(new StoreError("LEADER_CHANGED", { outcome: "unknown" }));
-    await rig.world.settle(prepared);
-    const leases = [...rig.member.machine.lessor.leases()];
+    await rig.run(0);
     const renewals = leases.map((lease) => rig.expirer.primary!.expiry.renew(lease, rig.world.clock.now()));
     expect(renewals).toEqual(["renewed", "checkpointed"]);
-  });
-
-  test("skips a lease that ends while its batch fills", async () => {
-    const { rig } = withKeys(3);
-    rig.grant(SLOTS_PER_SLICE, 60);
-    await pass(rig, 20_000);
-    const prepared = prepare(rig);
-    rig.member.apply(put("key/1", "without a ttl"));
-    expect(await prepared).toEqual([1, 1]);
-  });
-
-  test("bounds the entries in flight, also for a second caller, and stops when the time is over", async () => {
-    const { rig } = withKeys(5_000);
-    await pass(rig, 20_000);
-    let isOver = false;
-    void rig.expirer.beforeLeadershipHandover(() => isOver);
-    await rig.run(100);
-    isOver = true;
-    expect(await prepare(rig)).toEqual([1, 1_000, 1_000, 1_000]);
-    // The next attempt takes the rest.
-    expect(await prepare(rig)).toEqual([0, 1_000, 999]);
-  });
-
-  test("scans in slices, and advances the lease clock even if the time ends in the first", async () => {
-    const { rig } = withKeys(1);
-    rig.grant(SLOTS_PER_SLICE, 60);
-    rig.member.apply(put("last", "", { ttl: 60 }));
-    await pass(rig, 20_000);
-    let isOver = false;
-    const prepared = prepare(rig, () => isOver);
-    isOver = true;
-    expect(await prepared).toEqual([1]);
-    expect(rig.member.machine.lessor.clock).toBe(20);
   });
 });
 

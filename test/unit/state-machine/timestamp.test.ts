@@ -1,18 +1,23 @@
 import { expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { logIndex, term } from "../../../src/base/ids.ts";
-import { asCheckpoint, downtimeSince } from "../../../src/lease/timestamp.ts";
+import { asCheckpoints } from "../../../src/lease/timestamp.ts";
 import type { Command } from "../../../src/state-machine/command.ts";
 import { encodeEnvelope } from "../../../src/state-machine/entry-codec.ts";
-import { decodeTimestamp, encodeTimestamp, TIMESTAMP_KEY } from "../../../src/state-machine/timestamp.ts";
+import {
+  decodeTimestamp,
+  encodeTimestamp,
+  READING_KEY,
+  TIMESTAMP_KEY,
+} from "../../../src/state-machine/timestamp-records.ts";
 import { envelopeOf, Member, put } from "../../support/state.ts";
 
 const TIME = 1_800_000_000_000;
-const stamp = (clock: number, time = TIME): Command => ({
+const stamp = (clock: number, time = TIME, offsetMs?: number, serial = 1): Command => ({
   kind: "leaseCheckpoint",
   term: term(1),
   clock,
-  checkpoints: [asCheckpoint(time, 1)],
+  checkpoints: asCheckpoints({ time, serial, offsetMs }),
 });
 
 function stamped() {
@@ -60,17 +65,63 @@ test("a timestamp leaves the state hash as it is on a member that skips it", () 
   expect(member.machine.stateHash).toBe(other.machine.stateHash);
 });
 
-test("after a timestamp from before 1970, no stop counts", () => {
+test("a copy with a timestamp from before 1970 has no age", () => {
   const member = stamped();
   member.apply(stamp(2, -5));
   member.reload();
-  expect(downtimeSince(member.machine.timestamps.last!, TIME, 1)).toBeUndefined();
+  expect(member.machine.timestamps.last!.time).toBeGreaterThan(TIME);
 });
 
-test("a timestamp covers the older leases, also if the serial numbers wrap", () => {
-  const { covers } = downtimeSince({ time: 1, serial: 0xffff_fffe, leaseClock: 0, term: term(1) }, TIME, 2)!;
-  const serials = [0xffff_fffd, 0xffff_fffe, 0xffff_ffff, 1, 2];
-  expect(serials.map((serial) => covers({ serial }))).toEqual([true, true, false, false, false]);
+/** Two keys that were put 10 seconds apart. The first is renewed after 20 more. */
+function withStarts() {
+  const member = new Member();
+  member.apply(put("first", "", { ttl: 60 }));
+  member.apply(stamp(1, TIME, 1_000));
+  member.apply(put("second", "", { ttl: 60 }));
+  member.apply(stamp(11, TIME + 10_000, 11_000, 2));
+  const renewal = { id: member.machine.lessor.at(1)!.id, serial: 1, remainingTtl: 0 };
+  const checkpoints = [renewal, ...asCheckpoints({ time: TIME + 30_000, serial: 2, offsetMs: 31_000 })];
+  member.apply({ kind: "leaseCheckpoint", term: term(1), clock: 31, checkpoints });
+  return member;
+}
+
+/** For how long each lease has run at the last timestamp. */
+function agesOf({ machine }: Member) {
+  const { ttlClock } = machine.timestamps;
+  return [1, 2].map((serial) => ttlClock.reading.ttlClock - ttlClock.startOf({ serial })!.ttlClock);
+}
+
+test("the starts of leases survive a restart, and an election", () => {
+  const member = withStarts();
+  member.reload();
+  elect(member, 2);
+  expect(agesOf(member)).toEqual([-1_000, 20_000]);
+});
+
+test("a timestamp of version 0.2.0 starts all leases again, because its leader names only some renewals", () => {
+  const member = withStarts();
+  member.apply(stamp(32, TIME + 31_000, undefined, 2));
+  member.reload();
+  expect(agesOf(member)).toEqual([-1_000, -1_000]);
+});
+
+test("the TTL clock is not used if a member of version 0.2.0 has applied a later timestamp", () => {
+  const state = withStarts().flushed();
+  state.write(TIMESTAMP_KEY, encodeTimestamp({ time: TIME + 40_000, serial: 2, leaseClock: 31, term: term(1) }));
+  const member = new Member(state, 5);
+  elect(member, 2);
+  expect(agesOf(member)).toEqual([-1_000, -1_000]);
+});
+
+test("golden bytes of the TTL clock", () => {
+  const state = withStarts().flushed();
+  const keys = [READING_KEY, Uint8Array.of(6, 6, 0, 0, 0, 0, 0, 0, 0, 11), Uint8Array.of(6, 7, 0, 0, 0, 0, 0, 0, 0, 1)];
+  const hex = (...numbers: number[]) => numbers.map((each) => each.toString(16).padStart(16, "0")).join("");
+  expect(keys.map((key) => toHex(state.read(key)!))).toEqual([
+    `0100${hex(TIME + 30_000, 1, 31_000, 31_000, 2, 2, 1)}`,
+    `01${hex(11_000, 11, 2)}`,
+    `01${hex(32_000, 31)}`,
+  ]);
 });
 
 test("golden bytes of a timestamp", () => {
