@@ -10,7 +10,7 @@ const PASSAGES = [
     "",
   ],
   ["npm install ../quorate", "npm install quorate"],
-  ["Version 0.1.0 is not published on npm yet, and has no record", "quorate is new, and has no record"],
+  ["It is not published on npm yet, and has no record", "quorate is new, and has no record"],
 ];
 
 /** No file of a release may match this. */

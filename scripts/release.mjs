@@ -122,7 +122,9 @@ const changes = changelog.split(UNRELEASED)[1]?.split("\n## ")[0] ?? "";
 if (changes.trim() === "") fail("CHANGELOG.md has nothing below `## Unreleased`");
 const current = JSON.parse(read("package.json")).version;
 const isFirst = git("tag", "--list", "v*") === "";
-const version = wanted ?? (isFirst ? current : versionAfter(current, /^- \*\*Breaking/m.test(changes)));
+const isChosen = isFirst || current.endsWith("-dev");
+const version =
+  wanted ?? (isChosen ? current.replace(/-dev$/, "") : versionAfter(current, /^- \*\*Breaking/m.test(changes)));
 if (!/^\d+\.\d+\.\d+$/.test(version)) fail(`"${version}" is not a version such as 1.0.0`);
 if (git("tag", "--list", `v${version}`) !== "") fail(`v${version} exists already`);
 // Nobody can edit a published page, such as the README on npm.

@@ -2,8 +2,8 @@
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 
-/** The first release has no tag. */
-const FIRST_RELEASE = "036b2402908eed2f6674bbb8a951177c0d4eb74c";
+/** The releases up to 0.2.0 have no tag. */
+const LAST_UNTAGGED = "bf0215a7e24341f5b0cf9f0eebeb1afac304dfa4";
 
 const git = (...args: string[]): string => execFileSync("git", args, { encoding: "utf8" }).trim();
 
@@ -16,7 +16,7 @@ export function lastRelease(dir: string): string {
   if (given === undefined) {
     const [tag] = git("tag", "--list", "v*", "--merged", "HEAD", "--sort=-version:refname").split("\n");
     const archive = join(dir, "release.tar");
-    git("archive", "--output", archive, tag || FIRST_RELEASE);
+    git("archive", "--output", archive, tag || LAST_UNTAGGED);
     execFileSync("tar", ["-xf", archive], { cwd: dir });
     execFileSync(process.execPath, ["scripts/build.mjs"], { cwd: dir, stdio: "pipe" });
   }

@@ -71,7 +71,7 @@ function smallProject() {
     cpSync(file, join(clone, file));
   const strict = 'node -e "assert(process.env.QUORATE_REQUIRE_INSTALLS)"';
   const scripts = { "release:check": `${strict} && echo checked`, "release:package": `${strict} && echo tried` };
-  write("package.json", JSON.stringify({ name: "small", version: "0.1.0", scripts }));
+  write("package.json", JSON.stringify({ name: "small", version: "0.1.0-dev", scripts }));
   write("CHANGELOG.md", "# Changelog\n\n## Unreleased\n\n- The first line.\n");
   commit();
   return { clone, git, release, write, setRemote, commit };
