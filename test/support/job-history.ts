@@ -59,6 +59,30 @@ export function checkQueueHistory(history: readonly Change[][], wasFull: boolean
   }
 }
 
+/** Each job has one index key, and a group has one head for as long as it has numbered jobs. */
+export function checkGroupHistory(history: readonly Change[][]): void {
+  const keys = new Map<string, StoredKeyValue>();
+  const below = (...folders: string[]) => [...keys].filter(([key]) => folders.includes(key.split("/")[1]!));
+  const names = (folder: string) => below(folder).map(([key]) => key.slice(`q/${folder}/`.length));
+  const fields = (...folders: string[]) => below(...folders).map(([, kv]) => kv.json<{ id: string; group?: string }>());
+  for (const changes of history.map((all) => all.filter(({ kv }) => kv.keyText().startsWith("q/")))) {
+    for (const { isPut, kv } of changes) {
+      if (isPut) keys.set(kv.keyText(), kv);
+      else keys.delete(kv.keyText());
+    }
+    const requireSame = (a: readonly unknown[], b: readonly unknown[], rule: string): void => {
+      if (`${a.toSorted()}` !== `${b.toSorted()}`) expect.fail(`${rule}, at revision ${changes[0]!.kv.modRevision}`);
+    };
+    const held = fields("inbox", "held").map(({ id }) => id);
+    const indexed = below(...INDEXES).map(([key]) => key.split("/").at(-1));
+    requireSame(names("data"), [...held, ...indexed], "a job has its data, and one index key");
+    const heads = fields(...INDEXES).flatMap(({ group }) => group ?? []);
+    requireSame(heads, names("heads"), "a group has one head");
+    requireSame(heads, names("tails"), "only a group with a head has a tail");
+    requireSame([...new Set([...heads, ...fields("held").map(({ group }) => group)])], heads, "no group is stuck");
+  }
+}
+
 /** Returns how much all windows have used. */
 export function checkRateHistory(
   history: readonly Change[][],

@@ -31,6 +31,17 @@ type Kind = (typeof KINDS)[number];
 const alwaysFails = (kind: Kind | undefined): boolean => kind === "throws" || kind === "never commits";
 const exists = (key: string) => compare.version(key, ">", 0);
 
+/** Waits until no job is waiting or running. Throws as soon as there are `problems`. */
+export async function drain(operator: Client, problems: readonly string[]): Promise<void> {
+  const { clock } = operator.host;
+  for (const deadline = clock.now() + DRAIN_MS; ; await sleep(clock, 200)) {
+    expect(problems).toEqual([]);
+    const left = await new Queue(operator, "q").counts(PATIENT);
+    if (left.ready + left.delayed + left.held + left.running === 0) return;
+    if (clock.now() > deadline) expect.fail(`jobs are left: ${JSON.stringify(left)}`);
+  }
+}
+
 /** What the replicas of the service were told, and what they have done outside the store. */
 export class Service {
   /** The jobs whose `add` was acknowledged. */
@@ -175,15 +186,8 @@ export class Service {
     }
   }
 
-  /** Waits until no job is waiting or running. */
-  async drain(operator: Client): Promise<void> {
-    const { clock } = operator.host;
-    for (const deadline = clock.now() + DRAIN_MS; ; await sleep(clock, 200)) {
-      expect(this.#problems).toEqual([]);
-      const { failed: _, ...left } = await new Queue(operator, "q").counts(PATIENT);
-      if (left.ready + left.delayed + left.held + left.running === 0) return;
-      if (clock.now() > deadline) expect.fail(`jobs are left: ${JSON.stringify(left)}`);
-    }
+  drain(operator: Client): Promise<void> {
+    return drain(operator, this.#problems);
   }
 
   /** Each acknowledged job has committed once, or is among the failed jobs. */

@@ -5,7 +5,8 @@ import { increment, type Job, op, Queue, rateLimit } from "../../../src/index.ts
 import { budget } from "../../support/budget.ts";
 import { quorate } from "../../support/cli.ts";
 import { EtcdCluster } from "../../support/etcd-cluster.ts";
-import { runService, SCRIPTS, type Strike, strikesWith } from "../../support/job-programs.ts";
+import { GroupService } from "../../support/group-service.ts";
+import { GROUP_SCRIPTS, runService, SCRIPTS, type Strike, strikesWith } from "../../support/job-programs.ts";
 import { abandonLocks, openClient, openNode } from "../../support/node.ts";
 import { failedOf, NONE, untilAborted } from "../../support/queues.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
@@ -24,6 +25,19 @@ test("each job commits once or is failed, no number is given twice, and no limit
   // A run in real time does not repeat, so shrinking would not help.
   await fc.assert(
     fc.property(STRIKES, (strikes) => onEtcd(cluster, (target) => runService(target, strikes))),
+    { seed: testSeed(), numRuns: RUNS, examples, plugins: [fc.unbiased()], endOnFailure: true },
+  );
+}, 900_000);
+
+test("with groups, repeated ids, removals and timeouts, no add is lost, and each group keeps its order", async ({
+  skip,
+}) => {
+  const binary = realEtcd();
+  if (binary === undefined) return skip(NO_ETCD);
+  await using cluster = await EtcdCluster.start(binary, 3);
+  const examples = budget([], GROUP_SCRIPTS).map((strikes): [Strike[]] => [strikes]);
+  await fc.assert(
+    fc.property(STRIKES, (strikes) => onEtcd(cluster, (target) => runService(target, strikes, new GroupService()))),
     { seed: testSeed(), numRuns: RUNS, examples, plugins: [fc.unbiased()], endOnFailure: true },
   );
 }, 900_000);
