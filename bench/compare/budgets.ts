@@ -5,7 +5,7 @@ import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
 import { keysCase } from "./growth.ts";
 import { IDLE_CASES } from "./idle.ts";
-import { BULLMQ, COUNTER_CASES, JOBS_CASES, LONE_CASES, STM } from "./jobs.ts";
+import { BULLMQ, COUNTER_CASES, GROUP_CASES, JOBS_CASES, LONE_CASES, STM } from "./jobs.ts";
 import { SERVING } from "./kubernetes.ts";
 import { LARGE_RANGE_CASES } from "./large-range.ts";
 import { LAST_WATCHER, PREFIX_CASES } from "./loads.ts";
@@ -38,6 +38,7 @@ const BASELINE_METRICS = {
   restartMs: "restart time",
   catchUpMs: "catch-up time",
   membersSeconds: "CPU time",
+  cpuMsPerOp: "CPU time",
   roundTrips: "round trips",
 } as const;
 
@@ -108,6 +109,10 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   for (const name of JOBS_CASES) {
     add(`Queue, ${name}: jobs/s`, ratio("jobs", name, "opsPerSecond"), "x etcd", ">=", 2);
     add(`Queue, ${name}: jobs/s`, ratio("jobs", name, "opsPerSecond", BULLMQ), "x BullMQ", ">=", 1);
+  }
+  for (const contender of ["quorate", "etcd"]) {
+    const [short, long] = GROUP_CASES.map((name) => of(contender, "groups", name, "cpuMsPerOp"));
+    add(`Queue on ${contender}, ${GROUP_CASES[1]}: CPU time`, divided(long, short), "x a short group", "<=", 1.5);
   }
   for (const name of LONE_CASES) add(`Queue, ${name}`, of("quorate", "jobs", name, "entries"), "log entries", "<=", 3);
   for (const name of COUNTER_CASES)
