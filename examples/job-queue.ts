@@ -39,7 +39,7 @@ const runs = await simulate(
         sent.map(({ createRevision, modRevision }) => createRevision === modRevision),
         Array(20).fill(true),
       );
-      assert.deepEqual(await mailsOf(client).counts(), { ready: 0, delayed: 0, running: 0, failed: 1 });
+      assert.partialDeepStrictEqual(await mailsOf(client).counts(), { ready: 0, delayed: 0, running: 0, failed: 1 });
     });
   },
   { seeds: 2, quiet: true },

@@ -25,7 +25,7 @@ const CONSTANTS: Record<string, readonly [name: string, file: string]> = {
   "shards in a list of `withShards`": ["SHARDS_MAX", "concurrency/shard-list.ts"],
   "names of these shards": ["SHARD_LIST_BYTES_MAX", "concurrency/shard-list.ts"],
   "data of a job": ["DATA_BYTES_MAX", "concurrency/queue/queue.ts"],
-  "bytes in the id of a job": ["ID_BYTES_MAX", "concurrency/queue/queue.ts"],
+  "bytes in the id or the group of a job": ["NAME_BYTES_MAX", "concurrency/queue/queue.ts"],
   "workers that a job loses in a row": ["LOSSES_MAX", "concurrency/queue/requeue.ts"],
   "yields of a lock with several names": ["YIELDS_MAX", "concurrency/own-lease.ts"],
   "runs of an `stm`": ["MAX_ATTEMPTS", "concurrency/stm.ts"],
