@@ -18,6 +18,7 @@ type Fault = (request: Request, send: () => Promise<Response>) => Promise<Respon
 /** The counts of an empty queue. */
 export const NONE = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: expect.any(Number) };
 
+export const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i);
 export const lostResponse = (): StoreError => new StoreError("CONNECTION_LOST", { outcome: "unknown" });
 export const untilAborted = ({ signal }: Job): Promise<void> => new Promise((resolve) => onceAborted(signal, resolve));
 
@@ -32,6 +33,8 @@ export async function failedOf(queue: Queue): Promise<FailedJob[]> {
   for await (const job of queue.failed()) jobs.push(job);
   return jobs;
 }
+
+export type Queues = Awaited<ReturnType<typeof openQueues>>;
 
 export async function openQueues(seed = 1) {
   const stage = await Stage.open(seed);

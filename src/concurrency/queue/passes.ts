@@ -2,10 +2,10 @@
 import { Cancellation } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { ClientCallContext } from "../call-context.ts";
-import { RESCAN_MS } from "./backlog.ts";
 import { warnOfFullStore } from "./full-store.ts";
 import type { QueueHost } from "./host.ts";
 import { RANK_MS } from "./ranks.ts";
+import { RESCAN_MS } from "./scan.ts";
 
 /** After a collision, a worker waits this long for each worker before it. */
 const COLLISION_MS = 1_000;

@@ -13,6 +13,10 @@ const foundIn =
 const counter = foundIn("test/unit/concurrency/counters.test.ts");
 const queue = foundIn("test/unit/concurrency/queue.test.ts");
 const worker = foundIn("test/robustness/simulation/queue-workers.test.ts");
+const groups = foundIn("test/unit/concurrency/queue-groups.test.ts");
+/** The property test of groups must find it. */
+const inGroups = (id: string, what: string, ...edits: Edit[]): Mutant =>
+  foundIn("test/robustness/simulation/jobs.test.ts")(id, what, edits, "each group keeps its order");
 /** The property test must find it. */
 const underFaults = (id: string, what: string, ...edits: Edit[]): Mutant =>
   foundIn("test/robustness/simulation/jobs.test.ts")(id, what, edits, "each job commits once");
@@ -149,7 +153,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "unreadable-hides",
     "unreadable jobs hide those behind them",
-    { in: "Backlog.read", find: "!more || jobs.size > before", replace: "true" },
+    { in: "Backlog.read", find: "page.hasMore && jobs.size === before", replace: "false" },
     "a later format",
   ),
   worker(
@@ -166,7 +170,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "no-wake-up",
     "a put does not lower the start of the next read",
-    { in: "Backlog.notePut", find: "this.#lowerStart(folder, put);", replace: "" },
+    { in: "Backlog.notePut", find: "return true;", replace: "return false;" },
     "a watch wakes",
   ),
   worker(
@@ -178,13 +182,13 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "reads-from-start",
     "each read begins at the start",
-    { in: "Backlog.read", find: "{ ready: TOP, delayed: TOP }", replace: "this.#starts()" },
+    { in: "Scan.read", find: "this.#from = TOP;", replace: "this.rewind();" },
     "reads are bounded",
   ),
   worker(
     "reads-all-delayed",
     "a worker reads all delayed jobs",
-    { in: "Backlog.#endOf", find: 'folder === "ready"', replace: "true" },
+    { in: "Scan", find: 'this.#folder === "ready"', replace: "true" },
     "reads are bounded",
   ),
   worker(
@@ -517,6 +521,61 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     find: "this.#freePlaces > 0",
     replace: "true",
   }),
+  groups(
+    "inbox-by-clock",
+    "clocks order the jobs of a group",
+    { in: "Sorter.#sort", find: "a.modRevision - b.modRevision", replace: "0" },
+    "in commit order",
+  ),
+  inGroups("sorts-twice", "two sorters number the same job", {
+    in: "append",
+    find: ", ...jobs.map(isUnchanged)",
+    replace: "",
+  }),
+  groups(
+    "group-ends-early",
+    "a group ends although a job was added meanwhile",
+    { in: "handOver", find: "[isSameTail]", replace: "[]" },
+    "added during the finish",
+  ),
+  inGroups("hands-over-to-removed", "a removed job becomes the head", {
+    in: "handOver",
+    find: "[isUnchanged(next)]",
+    replace: "[]",
+  }),
+  inGroups("failure-holds-group", "a failed job does not hand over", {
+    in: "move",
+    find: "endsJob ? job : {}",
+    replace: "{}",
+  }),
+  inGroups("removal-holds-group", "a removed head does not hand over", {
+    in: "remove",
+    find: "isHead ? job : {}",
+    replace: "{}",
+  }),
+  inGroups("repeat-lost", "an add during a run is dropped", {
+    in: "RepeatedAdds.#settle",
+    find: "!running.has(id)",
+    replace: "true",
+  }),
+  groups(
+    "repeat-runs-twice",
+    "the data of a repeated add runs twice",
+    { in: "claim", find: "data.modRevision > job.modRevision", replace: "false" },
+    "between a lost claim",
+  ),
+  groups(
+    "unclaimed-drops-add",
+    "an unclaimed run finishes a later add",
+    { in: "finish", find: "claimant === undefined", replace: "false" },
+    "during an unclaimed run",
+  ),
+  groups(
+    "full-group-runs",
+    "a job of a group runs unclaimed",
+    { in: "UnclaimedRuns.allows", find: "job.group === undefined", replace: "true" },
+    "starts no job in a full store",
+  ),
   underFaults("unknown-is-rejected", "an increment whose response is lost says that it has changed nothing", {
     in: "update",
     find: "call.isWriting ?",
