@@ -411,6 +411,6 @@ test("an empty variable counts as unset", async () => {
 test("`version` prints the quorate and API versions", async () => {
   expect(await quorate(["version"])).toMatchObject({
     code: 0,
-    stdout: expect.stringMatching(/^quorate version: \d+\.\d+\.\d+\+[\w.]+\nAPI version: /),
+    stdout: expect.stringMatching(/^quorate version: \d+\.\d+\.\d+(-dev)?\+[\w.]+\nAPI version: /),
   });
 });

@@ -166,7 +166,7 @@ test("a snapshot saved under load is inspected, restored as three members, and h
   const before = [...acknowledged];
   const saved = await run(saveWords!);
   expect(saved).toMatchObject({ code: 0, stderr: "" });
-  expect(saved.stdout).toMatch(/^Snapshot saved at backup\.snap\nServer version \d+\.\d+\.\d+(\+[\w.]+)?\n$/);
+  expect(saved.stdout).toMatch(/^Snapshot saved at backup\.snap\nServer version \d+\.\d+\.\d+(-dev)?(\+[\w.]+)?\n$/);
   stopped = true;
   await Promise.all(writers);
 

@@ -54,5 +54,5 @@ it("a suggested command can be typed as printed", async () => {
 
 it("a build reports its commit", async () => {
   const { stdout } = await quorate(["version"]);
-  expect(stdout).toMatch(/^quorate version: \d+\.\d+\.\d+\+(sources\.)?[0-9a-f]{7,}/);
+  expect(stdout).toMatch(/^quorate version: \d+\.\d+\.\d+(-dev)?\+(sources\.)?[0-9a-f]{7,}/);
 });
