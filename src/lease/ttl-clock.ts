@@ -18,7 +18,7 @@ export interface Start {
 
 /** The start of the leases that were granted after the mark before it. */
 export interface Mark extends Start {
-  /** The number of the newest of these grants: its serial number, without the wraps. */
+  /** The number of the newest of these grants: it rises with the serial number, but does not wrap. */
   readonly grant: number;
 }
 

@@ -18,7 +18,15 @@ import {
 } from "./timestamp-records.ts";
 
 const NO_TERM = term(0);
-const FIRST_READING: Reading = { term: NO_TERM, offsetMs: 0, ttlClock: 0, termStart: undefined, serial: 0, grant: 0 };
+/** Grants are numbered from 2^32 on, so that one from before a wrap has no negative number. */
+const FIRST_READING: Reading = {
+  term: NO_TERM,
+  offsetMs: 0,
+  ttlClock: 0,
+  termStart: undefined,
+  serial: 0,
+  grant: 2 ** 32,
+};
 
 export class TimestampStore {
   readonly ttlClock: TtlClock;

@@ -118,8 +118,8 @@ test("golden bytes of the TTL clock", () => {
   const keys = [READING_KEY, Uint8Array.of(6, 6, 0, 0, 0, 0, 0, 0, 0, 11), Uint8Array.of(6, 7, 0, 0, 0, 0, 0, 0, 0, 1)];
   const hex = (...numbers: number[]) => numbers.map((each) => each.toString(16).padStart(16, "0")).join("");
   expect(keys.map((key) => toHex(state.read(key)!))).toEqual([
-    `0100${hex(TIME + 30_000, 1, 31_000, 31_000, 2, 2, 1)}`,
-    `01${hex(11_000, 11, 2)}`,
+    `0100${hex(TIME + 30_000, 1, 31_000, 31_000, 2, 2 ** 32 + 2, 1)}`,
+    `01${hex(11_000, 11, 2 ** 32 + 2)}`,
     `01${hex(32_000, 31)}`,
   ]);
 });
