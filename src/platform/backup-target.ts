@@ -3,6 +3,8 @@
  * must see every write that has completed. Each method rejects if the store fails, and should stop when `signal` aborts.
  * The message of such an error is logged, so it must not contain credentials. An upload may take a minute without
  * progress, which is longer than a shutdown. So a target should retry its own requests that get no response.
+ * A store that is full or read-only should reject a write with the `code` "ENOSPC" or "EROFS". After any other error, a
+ * start retries its writes for two minutes.
  */
 export interface BackupTarget {
   /** Stores an object atomically: nobody may see a part of it. If `chunks` throws, it stores nothing. */

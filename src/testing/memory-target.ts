@@ -30,7 +30,7 @@ export class MemoryTarget {
       return result;
     };
     const store = (name: string, chunks: readonly Uint8Array[]): void => {
-      if (this.fault === "full") throw new Error("no space left");
+      if (this.fault === "full") throw Object.assign(new Error("no space left"), { code: "ENOSPC" });
       objects.set(name, chunks);
     };
     async function* streamOf(chunks: readonly Uint8Array[]): AsyncGenerator<Uint8Array, void, undefined> {

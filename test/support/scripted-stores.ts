@@ -180,6 +180,11 @@ const GCS: Protocol = {
   },
 };
 
+const PROTOCOLS = { s3: S3, gs: GCS, az: AZURE };
+
+/** The response with the last page of a listing. */
+export const pageOf = (scheme: Scheme, keys: readonly string[]): Reply => PROTOCOLS[scheme].page(keys);
+
 function carryOut(protocol: Protocol, state: State, received: Received): Reply {
   const { kind, body } = received;
   if (["begin", "part", "complete", "cancel"].includes(kind)) return protocol.upload(state, received);
@@ -200,7 +205,7 @@ function carryOut(protocol: Protocol, state: State, received: Received): Reply {
  * The credential is "first-key" until `rotate`, except on Azure. `env` changes the environment before the target opens.
  */
 export async function scriptedStore(scheme: Scheme, handle: (exchange: Exchange) => void, env: object = {}) {
-  const protocol = { s3: S3, gs: GCS, az: AZURE }[scheme];
+  const protocol = PROTOCOLS[scheme];
   const state: State = {};
   const server = createServer(async (request, response) => {
     const query = new URL(request.url!, "http://store").searchParams;

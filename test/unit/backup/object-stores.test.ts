@@ -13,9 +13,11 @@ import { buffer } from "node:stream/consumers";
 import { inspect } from "node:util";
 import { gcpMetadata } from "google-auth-library";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { Catalog, isRefusedWrite } from "../../../src/backup/catalog.ts";
+import { nodeWorld } from "../../../src/platform/node/world.ts";
 import { temporaryDir } from "../../support/directory.ts";
 import { listen } from "../../support/listen.ts";
-import { type Exchange, scriptedStore, VERSION } from "../../support/scripted-stores.ts";
+import { type Exchange, pageOf, scriptedStore, VERSION } from "../../support/scripted-stores.ts";
 
 const { signal } = new AbortController();
 const SMALL = randomBytes(100);
@@ -45,6 +47,36 @@ describe.each(["s3", "gs", "az"] as const)("%s:", (scheme) => {
   test.each(["", "{}", "<html><body>Welcome</body></html>"])("the response %j is no empty listing", async (body) => {
     const { target } = await scriptedStore(scheme, ({ response }) => response.end(body));
     await expect(target.list("a/", signal)).rejects.toThrow();
+  });
+
+  test.each(["ends", "breaks"])("a listing that %s within its body is sent again", async (how) => {
+    const { headers, body } = pageOf(scheme, ["a/1", "a/2"]);
+    const whole = String(body);
+    let cut: string | undefined;
+    const { target } = await scriptedStore(scheme, ({ response }) => {
+      const sent = cut ?? whole;
+      cut = undefined;
+      const length = how === "ends" ? sent.length : whole.length;
+      response.writeHead(200, { ...headers, "content-length": length, connection: "close" }).end(sent);
+    });
+    // The S3 SDK waits in real time before it retries a broken connection.
+    const step = how === "ends" ? 1 : 40;
+    for (let length = 0; length < whole.length; length += step) {
+      const start = (cut = whole.slice(0, length));
+      expect(await target.list("a/", signal).catch(String), start).toEqual(["a/1", "a/2"]);
+    }
+  });
+
+  test.each([
+    [403, "AccessDenied", true],
+    [507, "StorageFull", true],
+    [400, "BucketQuotaExceeded", true],
+    [400, "RequestIsMalformed", false],
+    [503, "Busy", false],
+  ])("status %i (%s) is a refusal of writes: %s", async (status, code, expected) => {
+    const { target, clock } = await scriptedStore(scheme, ({ fail }) => fail(status, code));
+    const catalog = new Catalog({ ...nodeWorld({ dir: "." }), clock }, target);
+    expect(isRefusedWrite(await failureOf(catalog.putText("a/1", "")))).toBe(expected);
   });
 
   const setUp = (handle: (exchange: Exchange) => void) => scriptedStore(scheme, handle);
@@ -254,14 +286,14 @@ test.each([
   [501, "NotImplemented", "BAD_CONFIG"],
   [400, "NotImplemented", "BAD_CONFIG"],
   [400, "RequestTimeTooLong", undefined],
-  [403, "AccessDenied", undefined],
+  [403, "AccessDenied", "EROFS"],
   [409, "ConditionalRequestConflict", undefined],
   [503, "ServiceUnavailable", undefined],
 ])("s3: a conditional put that gets %i %s fails with the code %s", async (status, name, code) => {
   const { target } = await scriptedStore("s3", ({ fail }) => fail(status, name));
   const error = await failureOf(target.create("a/1", SMALL, signal));
   expect(error.code).toBe(code);
-  expect(error.message).toContain(code === undefined ? name : "If-None-Match");
+  expect(error.message).toContain(code === "BAD_CONFIG" ? "If-None-Match" : name);
 });
 
 describe("s3:", () => {

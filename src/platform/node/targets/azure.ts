@@ -10,7 +10,14 @@ import type * as Sdk from "@azure/storage-blob";
 import { badConfig, messageOf } from "../../../base/errors.ts";
 import type { BackupTarget } from "../../backup-target.ts";
 import type { Clock } from "../../clock.ts";
-import { failureKindOf, type Location, loadPackage, type ObjectStore, objectStoreTarget } from "./object-store.ts";
+import {
+  failureKindOf,
+  IncompleteListing,
+  type Location,
+  loadPackage,
+  type ObjectStore,
+  objectStoreTarget,
+} from "./object-store.ts";
 
 /** The SDK parses a page without a pause. Azure's default is 5,000. */
 const PAGE_BLOBS = 1_000;
@@ -125,9 +132,8 @@ function azureStore(container: Sdk.ContainerClient, containerName: string, prefi
       const settings = { maxPageSize: PAGE_BLOBS, ...(continuationToken !== undefined && { continuationToken }) };
       const pages = container.listBlobsFlat({ prefix, abortSignal }).byPage(settings);
       const page: Sdk.ContainerListBlobFlatSegmentResponse = (await pages.next()).value;
-      // The SDK accepts any body, also one that is cut off. A listing ends with this token, which is empty on the last page.
-      if (page.continuationToken === undefined)
-        throw new Error("the response is no complete listing of Azure Blob Storage");
+      // The SDK accepts some bodies that are cut off. A listing ends with this token, which is empty on the last page.
+      if (page.continuationToken === undefined) throw new IncompleteListing("Azure Blob Storage");
       return { keys: page.segment.blobItems.map(({ name }) => name), nextToken: page.continuationToken || undefined };
     },
 
@@ -160,10 +166,13 @@ function azureStore(container: Sdk.ContainerClient, containerName: string, prefi
     classify(error: Sdk.RestError) {
       if (codeOf(error)?.startsWith("BlobImmutableDueTo")) return "retention";
       if (/Authentication|CredentialUnavailable/.test(error.name)) return "credentials";
-      // The connection has broken within a body. The error of a malformed body has its status.
-      if (error.code === "PARSE_ERROR" && error.statusCode === undefined) return "transient";
+      // A body is cut off. Depending on its release, the SDK throws `PARSE_ERROR`, or the bare error of its XML parser.
+      const { code = "PARSE_ERROR", statusCode = 200 } = error;
+      if (code === "PARSE_ERROR" && statusCode === 200) return "transient";
       return failureKindOf(error, error.statusCode);
     },
+
+    statusOf: ({ statusCode }: Sdk.RestError) => statusCode,
 
     missingBucketIn: (error) =>
       codeOf(error) === "ContainerNotFound" ? `the container "${containerName}"` : undefined,

@@ -3,7 +3,13 @@ import { text } from "node:stream/consumers";
 import type { BackupTarget } from "../../backup-target.ts";
 import type { Clock } from "../../clock.ts";
 import { type Call, type Fields, type GoogleClient, type GoogleError, googleClient } from "./google-client.ts";
-import { failureKindOf, type Location, type ObjectStore, objectStoreTarget } from "./object-store.ts";
+import {
+  failureKindOf,
+  IncompleteListing,
+  type Location,
+  type ObjectStore,
+  objectStoreTarget,
+} from "./object-store.ts";
 import { proxyAgent } from "./proxy.ts";
 
 /** Each request of a resumable upload, except the last, must have a multiple of this size. */
@@ -15,6 +21,21 @@ export function gcsTarget({ bucket, prefix, endpoint }: Location, clock: Clock):
   const connect = (): ObjectStore =>
     gcsStore(googleClient(endpoint ?? "https://storage.googleapis.com", agent), bucket);
   return objectStoreTarget(connect, prefix, clock);
+}
+
+interface Listing {
+  readonly kind?: string;
+  readonly items?: readonly { readonly name: string }[];
+  readonly nextPageToken?: string;
+}
+
+/** Undefined if the body is no JSON, as when it is cut off. */
+function listingIn(body: string): Listing | undefined {
+  try {
+    return JSON.parse(body);
+  } catch {
+    return undefined;
+  }
 }
 
 function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
@@ -30,9 +51,9 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
 
   const list = async (query: Fields, signal: AbortSignal) => {
     const call = { method: "GET", path: objects, query: { ...query, fields: "kind,items(name),nextPageToken" } };
-    const { kind, items = [], nextPageToken } = JSON.parse(await text(await send(call, signal)));
-    if (kind !== "storage#objects") throw new Error("the response is no listing of Google Cloud Storage");
-    return { keys: items.map(({ name }: { name: string }) => name), nextToken: nextPageToken || undefined };
+    const { kind, items = [], nextPageToken } = listingIn(await text(await send(call, signal))) ?? {};
+    if (kind !== "storage#objects") throw new IncompleteListing("Google Cloud Storage");
+    return { keys: items.map(({ name }) => name), nextToken: nextPageToken || undefined };
   };
 
   /** Undefined if the object is missing. A missing bucket has status 404 too, and then a listing throws. */
@@ -114,6 +135,8 @@ function gcsStore(send: GoogleClient, bucket: string): ObjectStore {
       error.status === 403 && /retention policy|under active .* hold/.test(error.message)
         ? "retention"
         : failureKindOf(error, error.status),
+
+    statusOf: ({ status }: GoogleError) => status,
 
     // A missing object is no error, but an expired session has status 404 too.
     missingBucketIn: ({ status, hasSession }: GoogleError) =>

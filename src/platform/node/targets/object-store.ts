@@ -95,10 +95,22 @@ export function failureKindOf({ code }: NodeJS.ErrnoException, status: number | 
 /** It has no cause, because the errors of the libraries have the request and the response as fields. */
 class RequestFailure extends Error {
   readonly kind: FailureKind;
+  /** Set if the store is full, or forbids the request. See `BackupTarget`. */
+  readonly code: "ENOSPC" | "EROFS" | undefined;
 
-  constructor(kind: FailureKind, message: string) {
+  constructor(kind: FailureKind, message: string, status: number | undefined) {
     super(message);
     this.kind = kind;
+    // MinIO reports a bucket's quota with status 400.
+    if (status === 507 || (status === 400 && /quota/i.test(message))) this.code = "ENOSPC";
+    else if (status === 403 || status === 405 || kind === "retention") this.code = "EROFS";
+  }
+}
+
+/** The store has accepted the request for a listing, but the body is cut off, or is something else. Such a request is retried. */
+export class IncompleteListing extends Error {
+  constructor(storeName: string) {
+    super(`the response is no complete listing of ${storeName}`);
   }
 }
 
@@ -118,6 +130,8 @@ export interface ObjectStore {
   completeUpload(upload: Upload, parts: readonly string[], size: number, signal: AbortSignal): Promise<unknown>;
   abortUpload(upload: Upload, signal: AbortSignal): Promise<unknown>;
   classify(error: Error): FailureKind;
+  /** The HTTP status. Undefined if there was no response. */
+  statusOf(error: Error): number | undefined;
   /** If the error means that the bucket is missing, its name for users, such as `the container "backups"`. */
   missingBucketIn?(error: Error): string | undefined;
   /** The secrets that the message of this error may have, because a server may quote the request. */
@@ -284,13 +298,13 @@ async function withoutCredentials(store: ObjectStore, error: NodeJS.ErrnoExcepti
   }
   // Azure appends an id and a time, which would make each status of one outage look new.
   message = message.replace(/\nRequestId:.*/s, "").slice(0, MESSAGE_LENGTH_MAX);
-  const kind = store.classify(error);
+  const kind = error instanceof IncompleteListing ? "transient" : store.classify(error);
   if (kind === "retention") {
     message = `a retention policy or a hold forbids to overwrite or delete objects, and backups need both (${message})`;
   }
   const bucket = store.missingBucketIn?.(error);
   if (bucket !== undefined) message = `${bucket} was not found: create it, or correct the URL (${message})`;
-  throw new RequestFailure(kind, message);
+  throw new RequestFailure(kind, message, store.statusOf(error));
 }
 
 async function upload(

@@ -8,7 +8,7 @@ import type * as Sdk from "@aws-sdk/client-s3";
 import { badConfig } from "../../../base/errors.ts";
 import type { BackupTarget } from "../../backup-target.ts";
 import type { Clock } from "../../clock.ts";
-import { type Location, loadPackage, type ObjectStore, objectStoreTarget } from "./object-store.ts";
+import { IncompleteListing, type Location, loadPackage, type ObjectStore, objectStoreTarget } from "./object-store.ts";
 import { proxyAgent } from "./proxy.ts";
 
 export interface S3Location extends Location {
@@ -83,10 +83,12 @@ function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
     },
 
     async list(Prefix, ContinuationToken, abortSignal) {
-      const page = await s3.listObjectsV2({ Bucket, Prefix, ContinuationToken }, { abortSignal });
+      const page = await s3.listObjectsV2({ Bucket, Prefix, ContinuationToken }, { abortSignal }).catch((error) => {
+        // With this status, the SDK could not parse the body.
+        throw statusOf(error) === 200 ? new IncompleteListing("S3") : error;
+      });
       // The SDK accepts any body, such as the page of a proxy. Some stores omit one of these fields.
-      if ((page.Name ?? page.IsTruncated ?? page.Contents) === undefined)
-        throw new Error("the response is no listing of S3");
+      if ((page.Name ?? page.IsTruncated ?? page.Contents) === undefined) throw new IncompleteListing("S3");
       const keys = (page.Contents ?? []).map(({ Key }) => Key!);
       return { keys, nextToken: page.IsTruncated === true ? page.NextContinuationToken : undefined };
     },
@@ -125,6 +127,8 @@ function s3Store(s3: Sdk.S3, Bucket: string): ObjectStore {
       // An expired session token has status 400.
       return [400, 401, 403].includes(statusOf(error)!) || lacksCredentials(error) ? "credentials" : "permanent";
     },
+
+    statusOf,
 
     async secretsIn(error) {
       const used = lacksCredentials(error) ? undefined : await s3.config.credentials().catch(() => undefined);
