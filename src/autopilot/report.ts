@@ -171,6 +171,8 @@ export interface Report {
   readonly capacity?: Capacity | undefined;
   /** The last copy of the data did not fit on the replica's disk, and the replica wants no other copy yet. */
   readonly isDiskFull?: boolean | undefined;
+  /** As the leader, the replica retries its failed reads of the requests in the backup target. Release 0.2.0 does not. */
+  readonly retriesReads?: boolean | undefined;
 }
 
 const found = tuple<Omit<FoundCommand, "kind">>(FOUND_FIELDS);
@@ -257,6 +259,7 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
     }),
   ),
   isDiskFull: flag,
+  retriesReads: flag,
 });
 
 export function encodeReport(report: Report): Uint8Array {

@@ -206,5 +206,6 @@ export function reportOf(facts: ReplicaFacts, search: Search): Report {
     confirms: isEmpty ? confirmedBy(...startupOf(facts, search)) : undefined,
     memberUrls: peers.filter((peer) => peer.view !== undefined).map(({ peerUrl }) => peerUrl),
     view: ownView,
+    retriesReads: true,
   };
 }

@@ -658,7 +658,7 @@ export const CASES: readonly Case[] = [
       hasTarget: true,
       budget: { write: 1, backup: 2, restore: 1, crash: 1, reboot: 1, outage: 1 },
     }),
-    worlds: 9_069,
+    worlds: 9_456,
   },
   {
     name: "autopilot/restored-voters",
@@ -668,7 +668,7 @@ export const CASES: readonly Case[] = [
       hasTarget: true,
       budget: { write: 1, backup: 1, restore: 1, reboot: 1, outage: 1, timeout: 1 },
     }),
-    worlds: 62_025,
+    worlds: 62_142,
     long: true,
   },
   {
@@ -680,12 +680,19 @@ export const CASES: readonly Case[] = [
   {
     name: "autopilot/copy",
     what: "a copy of a running voter starts. There are two crashes and a reboot, of either one",
+    model: restored({ voters: "copy", hasTarget: true, budget: { crash: 2, reboot: 1 } }),
+    worlds: 12_609,
+  },
+  {
+    name: "autopilot/copy-failed-claim",
+    what: "the same, and the creation of a claim fails before or after its effect",
     model: restored({
       voters: "copy",
       hasTarget: true,
-      budget: { crash: 2, reboot: 1 },
+      budget: { crash: 2, reboot: 1, failure: 1 },
     }),
-    worlds: 11_579,
+    worlds: 66_772,
+    long: true,
   },
   {
     name: "autopilot/generations",

@@ -3,6 +3,7 @@
  * the disks and Raft are modelled: a leader's entries reach all running voters of its site at once, and a replica keeps a
  * listing for any length of time. Time is modelled by two assumptions. A leader answers each question that it has seen from
  * its beginning. And a member that has its claim stands for election before another one can ask from beginning to end.
+ * A question outlasts its process, and the creation of a claim may fail before or after its effect (start-check.ts).
  */
 import type { Backup } from "../../src/backup/names.ts";
 import { clusterId } from "../../src/base/ids.ts";
@@ -16,8 +17,10 @@ export interface Options {
   readonly budget: Budget;
 }
 
-/** "restore" puts the first disks back. "timeout" ends the wait for a voter with a newer log. */
-type Budget = Partial<Record<"write" | "backup" | "restore" | "crash" | "reboot" | "outage" | "timeout", number>>;
+/** "restore" puts the first disks back. "timeout" ends the wait for a voter with a newer log. "failure" is one of a claim. */
+type Budget = Partial<
+  Record<"write" | "backup" | "restore" | "crash" | "reboot" | "outage" | "timeout" | "failure", number>
+>;
 
 /** The term of each entry, and the name of the leader that has made it. */
 type Log = readonly (readonly [term: number, author: string])[];
@@ -29,6 +32,7 @@ interface Process extends Pick<Candidate, "isCurrent" | "hasWaited" | "answers" 
   readonly seen?: Log | undefined;
   /** "seen": a member has led, or has had its claim, since the question began. Otherwise it may get no answer. */
   readonly question?: "seen" | "missed" | undefined;
+  /** The claim that was free before the question, or whose creation has failed. */
   readonly freeClaim?: number | undefined;
 }
 
@@ -40,6 +44,8 @@ interface Machine {
   boot: number;
   /** The boot in which the directory has last had a leader. */
   storedBoot: number;
+  /** The question that an earlier process of this boot has left in the target. */
+  left?: Pick<Process, "question" | "freeClaim"> | undefined;
   process?: Process | undefined;
 }
 
@@ -98,6 +104,9 @@ export class RestoredDisksModel extends ActionModel<State> {
       add(budget.timeout && mayCampaign && this.#verdict(state, machine) === "newer voter", "gives up", (s, self) =>
         giveUp(spend(s, "timeout"), self),
       );
+      const mayFail = budget.failure && hasTarget && mayCampaign && this.#verdict(state, machine) === "claim";
+      add(mayFail, "fails to create its claim", (s, self) => claim(spend(s, "failure"), self, "before"));
+      add(mayFail, "gets no response to its claim", (s, self) => claim(spend(s, "failure"), self, "after"));
       add(question && hasTarget && machines.some((each) => each.process?.isLeader), "gets an answer", (_, self) =>
         set(self, { question: undefined, answers: process.answers + 1 }),
       );
@@ -128,8 +137,10 @@ export class RestoredDisksModel extends ActionModel<State> {
     else if (state.isDown) return;
     else if (verdict === "claim") claim(state, self);
     else if (verdict === "question") {
+      const freeClaim = freeClaimOf(state, lastOf(self.log).term);
       const question = state.machines.some(willAnswer) ? "seen" : "missed";
-      set(self, { question, freeClaim: freeClaimOf(state, self) });
+      set(self, self.left?.freeClaim === freeClaim ? self.left : { question, freeClaim });
+      self.left = undefined;
     }
   }
 
@@ -214,6 +225,7 @@ function append(state: State, leader: Machine, term: number): void {
 function follow(machine: Machine, log: Log): void {
   machine.log = log;
   machine.storedBoot = machine.boot;
+  machine.left = undefined;
   machine.process = { ...STARTED, isCurrent: true, isLeader: machine.process!.isLeader };
 }
 
@@ -224,19 +236,25 @@ function start(state: State, self: Machine): void {
 }
 
 function stop(state: State, self: Machine, reboots = 0): void {
+  const { question, freeClaim } = self.process ?? {};
+  if (question !== undefined) self.left = { question, freeClaim };
+  if (reboots > 0) self.left = undefined;
   self.process = undefined;
   self.boot += reboots;
   const leader = leaderOf(state, self);
   if (leader !== undefined && !isQuorum(state, leader, othersOf(state, leader))) set(leader, { isLeader: false });
   if (state.machines.some(willAnswer)) return;
-  for (const machine of state.machines) if (machine.process?.question) set(machine, { question: "missed" });
+  for (const machine of state.machines) {
+    if (machine.process?.question) set(machine, { question: "missed" });
+    machine.left &&= { ...machine.left, question: "missed" };
+  }
 }
 
 /** The volumes keep their locations, so nothing on them shows the restore. A voter that keeps its disk keeps running. */
 function restore(state: State, count: number): void {
   for (const machine of state.machines.slice(0, count)) {
     stop(state, machine);
-    machine.log = FIRST;
+    [machine.log, machine.left] = [FIRST, undefined];
   }
 }
 
@@ -252,17 +270,20 @@ function endQuestion(_: State, self: Machine): void {
   set(self, { question: undefined, done: "question" });
 }
 
-function freeClaimOf({ claims }: State, { log }: Machine): number {
-  let number = lastOf(log).term;
+function freeClaimOf({ claims }: State, from: number): number {
+  let number = from;
   while (claims[number] !== undefined) number += 1;
   return number;
 }
 
-function claim(state: State, self: Machine): void {
+function claim(state: State, self: Machine, fails?: "before" | "after"): void {
   const own = `${self.name} ${self.boot}`;
-  const hasAsked = self.process!.done === "question";
-  const number = hasAsked ? self.process!.freeClaim! : freeClaimOf(state, self);
-  const holder = hasAsked || number === lastOf(self.log).term ? own : state.claims[number - 1];
-  const winner = holder === own ? (state.claims[number] ??= own) : holder;
-  set(self, winner === own ? { done: "claim" } : { done: undefined, hasLostClaim: true });
+  const from = self.process!.freeClaim ?? lastOf(self.log).term;
+  const number = freeClaimOf(state, from);
+  if (number > from && state.claims[number - 1] !== own) {
+    set(self, { done: undefined, hasLostClaim: true });
+    return;
+  }
+  if (fails !== "before") state.claims[number] = own;
+  set(self, fails === undefined ? { done: "claim" } : { freeClaim: number });
 }

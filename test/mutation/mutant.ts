@@ -166,6 +166,10 @@ export const restart = (id: string, what: string, edit: Edit, name: string): Mut
 export const rollback = (id: string, what: string, edit: Edit, name: string): Mutant =>
   pilot(`rollback-${id}`, what, edit, name, "restored-volumes");
 
+/** Breaks a rule of replicas. The probe is a test of a start while calls of the target fail. */
+export const flaky = (id: string, what: string, edit: Edit, name: string): Mutant =>
+  pilot(`flaky-${id}`, what, edit, name, "flaky-target");
+
 /** Breaks a rule of replicas. The probe is a unit test of backup targets. */
 export const target = (id: string, what: string, edit: Edit, file: string, name: string): Mutant => ({
   id: `pilot-${id}`,

@@ -1,5 +1,5 @@
 import { readFileSync, statSync } from "node:fs";
-import { hostname } from "node:os";
+import { hostname, uptime } from "node:os";
 
 /** See `World.location`. Only Linux has a boot id. Elsewhere, the name of the host stands in for it. */
 export function locationOf(dir: string): string | undefined {
@@ -9,6 +9,16 @@ export function locationOf(dir: string): string | undefined {
     return `${boot.trim()} ${dev} ${ino}`;
   } catch {
     // A sandbox may hide /proc. The location is then unknown, which only makes some starts slower.
+    return undefined;
+  }
+}
+
+/** See `World.uptime`. */
+export function uptimeMs(): number | undefined {
+  try {
+    return uptime() * 1_000;
+  } catch {
+    // The permission model of Node.js may forbid the call.
     return undefined;
   }
 }

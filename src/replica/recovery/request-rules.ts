@@ -1,7 +1,7 @@
 /**
  * Which replica answers a request in the backup target, and when, as pure functions
  * (docs/internals/design/backups.md#recovery). No rule compares two clocks. The sender rewrites its request each second
- * with its age, so a request that does not change has expired.
+ * with its age, so a request to recover that does not change has expired.
  */
 import { mayVote } from "../../autopilot/decide.ts";
 import { hasOtherToken } from "../../backup/ownership.ts";
@@ -14,9 +14,11 @@ import type { RecoveryRequest } from "../status.ts";
 const POLL_DELAY_MS = 3 * SEARCH_INTERVAL_MS;
 /**
  * How long replicas without a leader leave a request in the backup target unanswered, so that a live leader can answer
- * first. It is two of the leader's polls, because one may fail.
+ * first. It is two of the leader's polls, which leaves time for retries.
  */
 export const LEADER_WAIT_MS: number = 2 * LEADER_POLL_MS;
+/** A leader may need this many calls of the target to find a request and to take it. So a slow target lengthens the wait. */
+export const ANSWER_CALLS = 6;
 /**
  * How long a replica without data leaves a request unanswered. It waits longer than a replica with data, which it may
  * not reach, and which should answer first.

@@ -1,5 +1,5 @@
 /** The rules by which a restarted member stands for election (docs/internals/design/backups.md#restored-disks). */
-import { type Mutant, modelled, rollback } from "../mutant.ts";
+import { flaky, type Mutant, modelled, rollback } from "../mutant.ts";
 
 export const ELECTION_MUTANTS: readonly Mutant[] = [
   modelled(
@@ -95,14 +95,8 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
   rollback(
     "full-target-blocks",
     "a full target prevents a start",
-    { in: "ElectionGate.#ask", find: 'StoreError.is(error, "UNAVAILABLE")', replace: "false" },
+    { in: "StartCheck.ask", find: 'StoreError.is(error, "UNAVAILABLE")', replace: "false" },
     "refuses writes",
-  ),
-  rollback(
-    "outage-waives-question",
-    "an outage of the target counts as a full target",
-    { in: "ElectionGate.observe", find: "this.#options.lastRead()?.failure !== undefined", replace: "false" },
-    "not taken for a full one",
   ),
   rollback(
     "waits-for-ever",
@@ -119,7 +113,7 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
   rollback(
     "claims-old-term",
     "a copy and its original make different claims",
-    { in: "ElectionGate.#findFreeClaim", find: "next === undefined", replace: "true" },
+    { in: "StartCheck.#findFreeClaim", find: "next === undefined", replace: "true" },
     "restarts in place",
   ),
   rollback(
@@ -137,7 +131,81 @@ export const ELECTION_MUTANTS: readonly Mutant[] = [
   rollback(
     "hurries-slow-leader",
     "a slow target hides the leader from a copy",
-    { in: "Sender.#offer", find: "ANSWER_CALLS *", replace: "0 *" },
+    { in: "waitFor", find: "ANSWER_CALLS *", replace: "0 *" },
     "does not hide the leader",
+  ),
+  flaky(
+    "leader-does-not-retry",
+    "a leader misses the question because its regular polls fail",
+    { in: "RecoveryRequestHandler.#pollWhileChanging", find: 'requestRole().kind !== "leader"', replace: "true" },
+    "its regular polls",
+  ),
+  flaky(
+    "outage-counts",
+    "an outage of the target counts as the silence of a leader",
+    { in: "watch", find: "pauseMs + ROUND_CALLS * first.callMs", replace: "Infinity" },
+    "does not count as the silence",
+  ),
+  flaky(
+    "early-withdrawal-counts",
+    "a question that somebody else has withdrawn early counts as unanswered",
+    { in: "watch", find: "provesLeader ? true : undefined; if (found", replace: "provesLeader; if (found" },
+    "early shows nothing",
+  ),
+  flaky(
+    "lost-question-counts",
+    "the wait goes on for a question that no leader can see",
+    {
+      in: "watch",
+      find: "found?.id !== request.id) return undefined;",
+      replace: "found?.id !== request.id) { leftMs -= pauseMs; continue; }",
+    },
+    "early shows nothing",
+  ),
+  flaky(
+    "hurries-old-leader",
+    "a leader that retries no read gets only two polls",
+    { in: "StartCheck.ask", find: ": OLD_LEADER_WAIT_MS", replace: ": LEADER_WAIT_MS" },
+    "which retries no read",
+  ),
+  flaky(
+    "wait-outlasts-boot",
+    "a wait is timed by the uptimes of two boots",
+    { in: "progressIn", find: "saved.location === location &&", replace: "" },
+    "across boots",
+  ),
+  flaky(
+    "resumed-wait-ends-at-once",
+    "a process withdraws an earlier one's question without watching it",
+    { in: "join", find: "RESUMED_WAIT_MS", replace: "0" },
+    "an outage between them",
+  ),
+  flaky(
+    "wait-outlasts-claim",
+    "a wait goes on although the original has claimed a start since",
+    { in: "StartCheck.#earlierWait", find: "wait?.claim !== claim", replace: "wait === undefined" },
+    "wait anew",
+  ),
+  flaky(
+    "failure-waives-claim",
+    "any error counts as a won claim",
+    { in: "Retries.write", find: "isRefusedWrite(error)", replace: "true" },
+    "is waived after",
+  ),
+  flaky(
+    "outage-waives-claim",
+    "a read that fails counts as a free claim",
+    {
+      in: "StartCheck.#findFreeClaim",
+      find: "this.#claimName(number))",
+      replace: "this.#claimName(number)).catch(() => undefined)",
+    },
+    "not waived by an outage",
+  ),
+  flaky(
+    "old-claim-counts",
+    "a claim counts although a copy has passed it during the retries",
+    { in: "StartCheck.claim", find: "world.clock.now() - triedAt < CLAIM_FRESH_MS", replace: "true" },
+    "is made again",
   ),
 ];

@@ -545,8 +545,8 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
     "a leader reads an abandoned request each second, for ever",
     {
       in: "RecoveryRequestHandler.#pollWhileChanging",
-      find: "clock.now() - this.#changedAt < FRESH_MS",
-      replace: "true",
+      find: "clock.now() - this.#changedAt >= FRESH_MS",
+      replace: "false",
     },
     "leaves an idle cluster",
     "requests",

@@ -1,10 +1,14 @@
 /**
  * Copies and reboots, while calls of the backup target fail (docs/internals/design/backups.md#restored-disks).
  */
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import type { BackupTarget } from "../../../src/platform/backup-target.ts";
+import { LEADER_RETRIES, readStartFiles, writeLocation } from "../../../src/replica/directory.ts";
+import { REQUEST, takenName, WITHDRAWN } from "../../../src/replica/recovery/requests.ts";
 import { INTERVAL_MS, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
-import { copyOf, IS_COPY } from "../../support/copies.ts";
+import { copyOf, crash, IS_COPY } from "../../support/copies.ts";
 import { type Rig, started, THREE } from "../../support/replica-scenario.ts";
 
 const ONE = ["a"];
@@ -31,12 +35,39 @@ async function expectRefusal(rig: Rig, copy: ReturnType<typeof copyOf>, limitMs 
   expect(await rig.get("a")).toBe("1");
 }
 
-test.for(SEEDS)("a copy is refused although one in five of its original's calls fails (seed %i)", async (seed) => {
-  const rig = await backedUp(seed, seed % 4 === 0 ? THREE : ONE);
-  const copy = copyOf(rig);
-  rig.replicas.failsCall = oneInFive(rig);
-  await copy.start();
-  await expectRefusal(rig, copy);
+const namesIn = ({ world }: Rig, prefix: string): string[] =>
+  [...world.backupTarget.objects.keys()].filter((name) => name.startsWith(prefix));
+
+function requestIn({ world }: Rig): { readonly id: string } | undefined {
+  const chunks = world.backupTarget.objects.get(REQUEST);
+  return chunks && JSON.parse(String(Buffer.concat(chunks)));
+}
+
+/** Starts "a" with the world's target, some of whose methods are replaced. */
+function startWith(rig: Rig, replace: (inner: BackupTarget) => Partial<BackupTarget>) {
+  const inner = rig.world.backupTarget.through(rig.world.clock);
+  return rig.start(ONE, { backup: { intervalMs: INTERVAL_MS, target: { ...inner, ...replace(inner) } } });
+}
+
+describe.for(SEEDS)("one call in five fails (seed %i):", (seed) => {
+  const hosts = seed % 4 === 0 ? THREE : ONE;
+
+  test.for(["the original", "both"])("a copy is refused, with the failures at %s", async (where) => {
+    const rig = await backedUp(seed, hosts);
+    const copy = copyOf(rig);
+    rig.replicas.failsCall = oneInFive(rig);
+    if (where === "both") copy.replicas.failsCall = rig.replicas.failsCall;
+    await copy.start();
+    await expectRefusal(rig, copy);
+  });
+
+  test("a rebooted cluster serves within 30 seconds", async () => {
+    const rig = await backedUp(seed, hosts);
+    rig.replicas.failsCall = oneInFive(rig);
+    await rig.start(crash(rig));
+    await rig.until(() => rig.replicas.areReady, 30_000);
+    expect(await rig.get("a")).toBe("1");
+  });
 });
 
 test("a leader answers although its regular polls of the target fail", async () => {
@@ -51,4 +82,226 @@ test("a leader answers although its regular polls of the target fail", async () 
   };
   await copy.start();
   await expectRefusal(rig, copy);
+});
+
+test("an outage of the target does not count as the silence of a leader", async () => {
+  const rig = await backedUp(2, ONE);
+  const copy = copyOf(rig);
+  rig.replicas.withoutTarget.add("a");
+  await copy.start();
+  await rig.until(() => requestIn(rig) !== undefined, 5_000);
+  rig.world.backupTarget.fault = "down";
+  await rig.world.runFor(30_000);
+  rig.world.backupTarget.fault = undefined;
+  await rig.world.runFor(4_000);
+  rig.replicas.withoutTarget.clear();
+  await expectRefusal(rig, copy);
+});
+
+test.for(["withdrawn", "deleted", "replaced"])("a question that is %s early shows nothing", async (what) => {
+  const rig = await backedUp(3, ONE);
+  const { objects } = rig.world.backupTarget;
+  const copy = copyOf(rig);
+  rig.replicas.withoutTarget.add("a");
+  await copy.start();
+  await rig.world.runFor(7_000);
+  const other = { id: "0".repeat(16), generation: 1, ageMs: 0 };
+  // A replica of release 0.2.0 withdraws its question at its first failed call.
+  if (what === "withdrawn") objects.set(takenName(requestIn(rig)!.id), [encodeUtf8(WITHDRAWN)]);
+  else if (what === "deleted") objects.delete(REQUEST);
+  else objects.set(REQUEST, [encodeUtf8(JSON.stringify(other))]);
+  await rig.world.runFor(8_000);
+  rig.replicas.withoutTarget.clear();
+  await expectRefusal(rig, copy);
+});
+
+test.for([
+  [24_000, false],
+  [55_000, true],
+] as const)(
+  "a copy waits %i ms for release 0.2.0, which retries no read (its own calls fail: %s)",
+  async ([ms, fails]) => {
+    const rig = await backedUp(4, ONE);
+    const { disk } = rig.world.host("a");
+    const { location } = await rig.world.settle(readStartFiles(disk));
+    expect(location).toContain(LEADER_RETRIES);
+    await rig.world.settle(writeLocation(disk, location!.replace(LEADER_RETRIES, "")));
+    const copy = copyOf(rig);
+    if (fails) copy.replicas.failsCall = oneInFive(rig);
+    rig.replicas.withoutTarget.add("a");
+    await copy.start();
+    await rig.world.runFor(ms);
+    rig.replicas.withoutTarget.clear();
+    await expectRefusal(rig, copy);
+  },
+);
+
+describe("processes that end after four seconds", () => {
+  /** Returns the number of the start that has served. */
+  async function restartUntilReady(rig: Rig, hosts: readonly string[], mode?: "power loss"): Promise<number> {
+    for (let start = 1; start <= 6; start++) {
+      await rig.start(hosts);
+      if (await rig.world.until(() => rig.replicas.areReady, 4_000)) return start;
+      for (const host of hosts) rig.replicas.kill(host, mode);
+      await rig.world.runFor(1_000);
+    }
+    return Infinity;
+  }
+
+  test.for([0, -3_600_000, 3_600_000])("share one wait, although the wall clock steps by %i ms", async (ms) => {
+    const rig = await backedUp(5, ONE);
+    crash(rig);
+    rig.world.clock.after(4_500, () => rig.world.host("a").drift.jumpWall(ms));
+    expect(await restartUntilReady(rig, ONE)).toBe(3);
+    await rig.world.runFor(1_000);
+    expect((await rig.world.settle(readStartFiles(rig.world.host("a").disk))).startCheck).toBeUndefined();
+  });
+
+  test("start a cluster of three", async () => {
+    const rig = await backedUp(6, THREE);
+    expect(await restartUntilReady(rig, crash(rig))).toBeLessThanOrEqual(6);
+  });
+
+  test("start beside a full target", async () => {
+    const rig = await backedUp(7, ONE);
+    rig.world.backupTarget.fault = "full";
+    expect(await restartUntilReady(rig, crash(rig))).toBe(3);
+  });
+
+  test("do not share a wait across boots", async () => {
+    const rig = await backedUp(8, ONE);
+    crash(rig);
+    await rig.start(ONE);
+    await rig.world.runFor(4_000);
+    crash(rig);
+    await rig.world.runFor(60_000);
+    await rig.start(ONE);
+    await rig.world.runFor(9_000);
+    expect(rig.replicas.leader).toBeUndefined();
+  });
+
+  /** The first process of the copy has left a question long ago, which the original has not seen. */
+  async function interruptedCopy(seed: number, first: (rig: Rig) => void) {
+    const rig = await backedUp(seed, ONE);
+    const copy = copyOf(rig);
+    first(rig);
+    await copy.start();
+    await rig.world.runFor(4_000);
+    copy.replicas.kill("copy-a");
+    await rig.world.runFor(30_000);
+    return { rig, copy };
+  }
+
+  test("leave the leader a moment after an outage between them", async () => {
+    const { rig, copy } = await interruptedCopy(9, ({ replicas }) => replicas.withoutTarget.add("a"));
+    await copy.start();
+    await rig.world.runFor(500);
+    rig.replicas.withoutTarget.clear();
+    await expectRefusal(rig, copy);
+  });
+
+  test("wait anew if the original has claimed a start between them", async () => {
+    const { rig, copy } = await interruptedCopy(10, ({ replicas }) => replicas.kill("a"));
+    let isBlind = true;
+    await startWith(rig, (inner) => ({
+      get: async (name, signal) => (name === REQUEST && isBlind ? undefined : inner.get(name, signal)),
+    }));
+    await rig.ready();
+    await copy.start();
+    await rig.world.runFor(4_000);
+    isBlind = false;
+    await expectRefusal(rig, copy);
+  });
+});
+
+describe("the claim of a start", () => {
+  const FAILURES = {
+    "is refused": () => Promise.reject(Object.assign(new Error("read-only"), { code: "EROFS" })),
+    fails: () => Promise.reject(new Error("connection reset")),
+    "times out": () => new Promise<never>(() => {}),
+  };
+
+  test.for([
+    ["is refused", 0, 2_000],
+    ["fails", 119_000, 125_000],
+    ["times out", 119_000, 140_000],
+  ] as const)("that %s is waived after %i ms", async ([failure, leastMs, mostMs]) => {
+    const rig = await backedUp(11, ONE);
+    rig.replicas.kill("a");
+    await startWith(rig, () => ({ create: FAILURES[failure] }));
+    await rig.world.runFor(leastMs);
+    expect(rig.replicas.leader).toBeUndefined();
+    if (leastMs > 0) expect(rig.stateOf("a").reason).toContain("claiming the start");
+    await rig.until(() => rig.replicas.leader !== undefined, mostMs - leastMs);
+  });
+
+  test("is not waived by an outage, however long", async () => {
+    const rig = await backedUp(12, ONE);
+    rig.replicas.kill("a");
+    let attempts = 0;
+    await startWith(rig, () => ({
+      create() {
+        if (attempts++ === 0) rig.world.backupTarget.fault = "down";
+        return FAILURES.fails();
+      },
+    }));
+    await rig.world.runFor(200_000);
+    expect(rig.stateOf("a").reason).toContain("waiting for the backup target");
+    rig.world.backupTarget.fault = undefined;
+    await rig.world.runFor(30_000);
+    expect([rig.replicas.leader, attempts > 1]).toEqual([undefined, true]);
+  });
+
+  test("is made again after a long failure, because a copy may have passed it", async () => {
+    const rig = await backedUp(15, ONE);
+    const copy = copyOf(rig);
+    rig.replicas.kill("a");
+    let [hasCreated, isCutOff] = [false, false];
+    await startWith(rig, (inner) => ({
+      get: async (name, signal) =>
+        isCutOff ? FAILURES.fails() : name === REQUEST ? undefined : inner.get(name, signal),
+      async create(...args) {
+        const isCreated = await inner.create(...args);
+        [hasCreated, isCutOff] = [true, !hasCreated];
+        return isCreated;
+      },
+    }));
+    await rig.until(() => isCutOff, 5_000);
+    await copy.start();
+    await rig.world.runFor(8_000);
+    isCutOff = false;
+    await rig.world.runFor(6_000);
+    expect([rig.replicas.leader, copy.replicas.leader]).toEqual(["a", undefined]);
+  });
+
+  test("is made once although its response is lost", async () => {
+    const rig = await backedUp(13, ONE);
+    rig.replicas.kill("a");
+    await startWith(rig, (inner) => ({ create: (...args) => inner.create(...args).then(FAILURES.fails) }));
+    await rig.ready(2_000);
+    expect(namesIn(rig, "starts/")).toHaveLength(1);
+  });
+
+  test.for(["before", "after"])("that fails %s its effect lets no original serve beside its copy", async (when) => {
+    const rig = await backedUp(14, ONE);
+    const copy = copyOf(rig);
+    rig.replicas.kill("a");
+    let isCutOff = false;
+    await startWith(rig, (inner) => ({
+      get: (name, signal) => (isCutOff ? FAILURES.fails() : inner.get(name, signal)),
+      // As if the copy had not uploaded yet.
+      list: (prefix, signal) => (isCutOff ? new Promise(() => {}) : inner.list(prefix, signal)),
+      async create(name, bytes, signal) {
+        if (copy.replicas.leader !== undefined) return inner.create(name, bytes, signal);
+        if (when === "after") await inner.create(name, bytes, signal);
+        isCutOff = true;
+        return FAILURES.fails();
+      },
+    }));
+    await rig.until(() => isCutOff, 5_000);
+    await copy.start();
+    await rig.until(() => copy.replicas.leader !== undefined, 20_000);
+    isCutOff = false;
+    expect(await rig.world.until(() => rig.replicas.leader !== undefined, 30_000)).toBe(false);
+  });
 });

@@ -342,8 +342,8 @@ describe("the question for a leader after a download of 40 s", () => {
 
   test("does not displace the command that follows an interrupted one", async () => {
     const { rig } = await downloading(25_000);
-    // The first recovery goes on for a while, and completes.
-    await expect(command(rig)).rejects.toThrow("the cluster has a quorum");
+    // The first recovery gives up during its question, because its command has gone.
+    expect(await command(rig)).toMatchObject({ generation: 2 });
     expect([await rig.get("x"), generationsOf(rig)]).toEqual(["1", 2]);
   });
 

@@ -21,7 +21,7 @@ const ROOM = { capacity: { diskBytes: 33, memoryBytes: 34, heapBytes: 37, isDisk
 const ROLLBACK = { hasPassedRollbackCheck: true, rolledBackTo: 40 };
 type FullView = Required<Omit<NonNullable<Report["view"]>, keyof typeof ROLLBACK | "hasLedLast">>;
 /** The type makes a new field fail to compile until it is here. Neighbours differ, so that a swap changes the bytes. */
-const FULL: Required<Omit<Report, keyof typeof ROOM>> & { readonly view: FullView } = {
+const FULL: Required<Omit<Report, keyof typeof ROOM | "retriesReads">> & { readonly view: FullView } = {
   ...LEAST,
   zone: "z",
   id: memberId(3),
@@ -98,6 +98,7 @@ const REPORTS: Readonly<Record<string, Report>> = {
   },
   rollback: { ...FULL, view: { ...FULL.view, ...ROLLBACK } },
   "former leader": { ...FULL, view: { ...FULL.view, hasLedLast: true } },
+  "retries reads": { ...LEAST, retriesReads: true },
   "only a memory limit": { ...LEAST, capacity: { memoryBytes: 34 } },
   write: {
     ...FULL,
@@ -113,7 +114,11 @@ test("golden bytes of a report", () => {
 });
 
 /** It has the last field of each tuple. */
-const LONGEST: Report = { ...REPORTS.write!, view: { ...REPORTS.write!.view!, ...ROLLBACK, hasLedLast: true } };
+const LONGEST: Report = {
+  ...REPORTS.write!,
+  retriesReads: true,
+  view: { ...REPORTS.write!.view!, ...ROLLBACK, hasLedLast: true },
+};
 
 /** The longest report, with more fields in the tuple that these indexes lead to. */
 function extended(path: readonly number[], fields: readonly Uint8Array[]): Uint8Array {
