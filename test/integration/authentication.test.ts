@@ -276,6 +276,21 @@ test("a learner reports its status to clients with a password or a token", async
   }
 });
 
+test("a token outlasts the member in memory that has signed it", async () => {
+  const first = await openWithAuth({ listenPeerUrl: "ws://127.0.0.1:0" });
+  const { result } = await first.client().request({ kind: "authenticate", name: "root", password: "root" });
+  const peerUrl = `ws://127.0.0.1:${await freeBlock(1)}`;
+  await first.client().members.add([peerUrl]);
+  const join = { endpoints: [first.clientUrl!], username: "root", password: "root" };
+  const second = await openNode({ name: "n2", listenPeerUrl: peerUrl, join });
+  await second.client().get("a");
+  // Nobody is left to fetch the key from.
+  await first.close();
+  const url = `${second.clientUrl!.replace("ws:", "http:")}/v3/kv/range`;
+  const body = '{"key":"YQ==","serializable":true}';
+  expect((await fetch(url, { method: "POST", headers: { authorization: result.token }, body })).status).toBe(200);
+});
+
 test("an externally signed token authenticates its user until it expires", async () => {
   const member = await trusting();
   const own = await member.client().request({ kind: "authenticate", name: "root", password: "root" });

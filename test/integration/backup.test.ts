@@ -286,29 +286,51 @@ test("a seal and a recovery go on with the data of a member that has started fro
   expect(messages.filter((message) => message.includes("stale"))).toEqual([]);
 });
 
-test("a token outlives a seal, but not a recovery, which may lose its user", async () => {
-  const root = temporaryDir();
-  const open = (target: string) => openNode({ backup: { url: `file:${root}/${target}`, intervalMs: 50 } });
-  const post = (node: Node, path: string, body: object, authorization = "") =>
-    fetch(`${node.clientUrl!.replace("ws:", "http:")}/v3/${path}`, {
-      method: "POST",
-      body: JSON.stringify(body),
-      headers: { authorization },
-    });
-  const first = await open("target");
-  const own = first.client();
+const post = (node: Node, path: string, body: object, authorization = "") =>
+  fetch(`${node.clientUrl!.replace("ws:", "http:")}/v3/${path}`, {
+    method: "POST",
+    body: JSON.stringify(body),
+    headers: { authorization },
+  });
+const statusWith = async (token: string, node: Node) => (await post(node, "kv/range", { key: "a2V5" }, token)).status;
+
+/** Enables authentication, and returns a token of root. */
+async function rootToken(node: Node): Promise<string> {
+  const own = node.client();
   await own.request({ kind: "userAdd", name: "root", password: "password" });
   await own.request({ kind: "userGrantRole", name: "root", role: "root" });
   await own.request({ kind: "authEnable" });
-  const login = await post(first, "auth/authenticate", { name: "root", password: "password" });
-  const { token } = (await login.json()) as { token: string };
+  return (await own.request({ kind: "authenticate", name: "root", password: "password" })).result.token;
+}
+
+test("with a secret, a token outlives a seal, but not a recovery, which may lose its user", async () => {
+  const root = temporaryDir();
+  const open = (target: string) =>
+    openNode({ secret: "secret", backup: { url: `file:${root}/${target}`, intervalMs: 50 } });
+  const first = await open("target");
+  const token = await rootToken(first);
   await backedUp(first, `file:${root}/target`, "1");
   cpSync(`${root}/target`, `${root}/copy`, { recursive: true });
   await first.close();
   const [next, recovered] = [await open("target"), await open("copy")];
   await recovered.recover();
-  expect((await post(next, "kv/range", { key: "a2V5" }, token)).status).toBe(200);
-  expect((await post(recovered, "kv/range", { key: "a2V5" }, token)).status).toBe(401);
+  expect([await statusWith(token, next), await statusWith(token, recovered)]).toEqual([200, 401]);
+});
+
+test("without a secret, a token outlives a seal in the data directory, and the backups alone cannot verify it", async () => {
+  const root = temporaryDir();
+  const open = async (dir: string | undefined): Promise<Node> => {
+    const node = await openNode({ dir, backup: { url: `file:${root}/target`, intervalMs: 50 } });
+    await node.client().get("key");
+    return node;
+  };
+  const first = await open(`${root}/data`);
+  const token = await rootToken(first);
+  await first.close();
+  const next = await open(`${root}/data`);
+  expect(await statusWith(token, next)).toBe(200);
+  await next.close();
+  expect(await statusWith(token, await open(undefined))).toBe(401);
 });
 
 test("a second restore of one backup gives no fencing token again", async () => {
