@@ -20,13 +20,20 @@ export function jsonOfData(data: unknown): string {
   }
 }
 
+function hidesContents(value: object): boolean {
+  return (
+    !KEPT_TYPES.has(typeOf(value)) &&
+    !(ArrayBuffer.isView(value) && "length" in value) &&
+    Object.keys(value).length === 0
+  );
+}
+
 /** `value` is the result of `toJSON`, if there is one. */
 function refuseLoss(this: Record<string, unknown>, key: string, value: unknown): unknown {
   let lost: string | undefined;
   if (typeof value === "number" && !Number.isFinite(value)) lost = String(value);
   else if (value === null) lost = typeOf(this[key]) === "Date" ? "invalid Date" : undefined;
-  else if (typeof value === "object" && !KEPT_TYPES.has(typeOf(value)) && Object.keys(value).length === 0)
-    lost = typeOf(value);
+  else if (typeof value === "object" && hidesContents(value)) lost = typeOf(value);
   if (lost === undefined) return value;
   throw new TypeError(`JSON cannot keep the ${lost}${key === "" ? "" : ` in ${JSON.stringify(key)}`}`);
 }

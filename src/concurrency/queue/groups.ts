@@ -2,7 +2,6 @@
  * A group has one *head*, which is an ordinary job. Its other jobs are *held*, under rising numbers. `heads/<group>` and
  * `tails/<group>` exist only while the group has a head.
  */
-import { StoreError } from "../../base/errors.ts";
 import type { RequestOptions } from "../../client/kv.ts";
 import type { RequestOp } from "../../protocol/requests.ts";
 import { wallNowOf } from "./add.ts";
@@ -80,7 +79,5 @@ export async function handOver(
   if (next !== undefined)
     return { compare: [isUnchanged(next)], success: [deleteOf(next.key), ...makeHead(host, next, next.number)] };
   warnOfUnreadable(host, kv);
-  throw new StoreError("INVALID_VALUE", {
-    explanation: `the next job of the group ${JSON.stringify(group)} is unreadable`,
-  });
+  return await handOver(host, { group, number: number + 1 }, call);
 }

@@ -85,7 +85,7 @@ describe("a group", () => {
     expect(runs.slice(4).map(({ id }) => id)).toEqual(["earlier", "g1"]);
   });
 
-  test("hands over across removed jobs, and to a job that is added during the finish", async () => {
+  test("hands over across removed and unreadable jobs, and to a job that is added during the finish", async () => {
     const queues = await openQueues();
     const { stage, queue, start, runFor, runs, counts } = queues;
     await fill(queues, "g", 40);
@@ -93,6 +93,7 @@ describe("a group", () => {
     web.work(() => runs.length === 1 && web.sleep(5_000));
     await runFor(500);
     await stage.settle(Promise.all(upTo(38).map(async (i) => (await queue.get(`g${i + 1}`))!.remove())));
+    await stage.settle(queues.client.put("q/held/g/0000000000000020", "{}"));
     web.fault = (request, send) => {
       if (!isFinish(request) || runs.length < 2) return undefined;
       web.fault = undefined;
@@ -102,7 +103,7 @@ describe("a group", () => {
         .then(send);
     };
     await runFor(6_000);
-    expect([runs.map(({ id }) => id), await counts()]).toEqual([["g0", "g39", "late"], NONE]);
+    expect([runs.map(({ id }) => id), await counts()]).toEqual([["g0", "g39", "late"], { ...NONE, held: 1 }]);
   });
 
   test("is sorted in smaller batches if the members allow only small transactions", async () => {
