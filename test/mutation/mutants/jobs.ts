@@ -127,11 +127,12 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "withCost", find: "isCovered ?", replace: "open !== undefined ?" },
     "two limits on a key",
   ),
-  underFaults("no-deduplication", "an id does not deduplicate", {
-    in: "AddOp",
-    find: "[isAbsent(putData.key)]",
-    replace: "[]",
-  }),
+  groups(
+    "no-deduplication",
+    "an id does not deduplicate",
+    { in: "AddOp", find: "[isAbsent(putData.key)]", replace: "[]" },
+    "keeps its due time",
+  ),
   queue(
     "add-namespace",
     "a job lands in the namespace of its transaction, where no worker looks",
