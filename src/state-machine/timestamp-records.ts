@@ -39,16 +39,30 @@ export class LoadedTimestamps {
   }
 }
 
-export function ttlClockRecords(store: RecordWriter): TtlClockRecords {
-  const set = (kind: number, number: number, fields: readonly number[] | undefined): void => {
-    const key = encode([KEY_SPACE.machine, kind], [number]);
-    if (fields === undefined) store.delete(key);
-    else store.write(key, encode([FORMAT], fields));
-  };
-  return {
-    writeMark: (second, mark) => set(MARK, second, mark && [mark.ttlClock, mark.leaseClock, mark.grant]),
-    writeStart: (serial, start) => set(START, serial, start && [start.ttlClock, start.leaseClock]),
-  };
+/** Keeps the changes until a flush. A sealed state begins its next term before it may be written to. */
+export class ChangedRecords implements TtlClockRecords {
+  readonly #marks = new Map<number, Mark | undefined>();
+  readonly #starts = new Map<number, Start | undefined>();
+
+  writeMark(second: number, mark: Mark | undefined): void {
+    this.#marks.set(second, mark);
+  }
+
+  writeStart(serial: number, start: Start | undefined): void {
+    this.#starts.set(serial, start);
+  }
+
+  save(store: RecordWriter): void {
+    const set = (kind: number, number: number, fields: readonly number[] | undefined): void => {
+      const key = encode([KEY_SPACE.machine, kind], [number]);
+      if (fields === undefined) store.delete(key);
+      else store.write(key, encode([FORMAT], fields));
+    };
+    for (const [second, mark] of this.#marks) set(MARK, second, mark && [mark.ttlClock, mark.leaseClock, mark.grant]);
+    for (const [serial, start] of this.#starts) set(START, serial, start && [start.ttlClock, start.leaseClock]);
+    this.#marks.clear();
+    this.#starts.clear();
+  }
 }
 
 /** version: 1 byte | time: 8 bytes | serial number: 4 bytes | lease clock: 8 bytes | term: 8 bytes */

@@ -8,13 +8,13 @@ import type { Lessor } from "../lease/lessor.ts";
 import type { LoggedTimestamp, Timestamp } from "../lease/timestamp.ts";
 import { type Reading, TtlClock } from "../lease/ttl-clock.ts";
 import {
+  ChangedRecords,
   encodeReading,
   encodeTimestamp,
   type LoadedTimestamps,
   READING_KEY,
   type RecordWriter,
   TIMESTAMP_KEY,
-  ttlClockRecords,
 } from "./timestamp-records.ts";
 
 const NO_TERM = term(0);
@@ -36,10 +36,11 @@ export class TimestampStore {
   inherited: Timestamp | undefined;
   readonly #store: RecordWriter;
   readonly #lessor: Lessor;
+  readonly #changed = new ChangedRecords();
   #last: Timestamp | undefined;
   #isCopy = false;
   #isSaved = true;
-  /** The records of the TTL clock are missing or outdated. Opening a state writes nothing, so they are replaced later. */
+  /** The records of the TTL clock are missing or outdated. They are replaced before their first use. */
   #needsReset: boolean;
 
   constructor(store: RecordWriter, lessor: Lessor, { last, reading, marks, starts }: LoadedTimestamps) {
@@ -48,7 +49,7 @@ export class TimestampStore {
     this.#last = last;
     const saved = reading?.time === last?.time ? reading : undefined;
     this.#isCopy = saved?.isCopy === true;
-    this.ttlClock = new TtlClock(ttlClockRecords(store), lessor, { reading: saved ?? FIRST_READING, marks, starts });
+    this.ttlClock = new TtlClock(this.#changed, lessor, { reading: saved ?? FIRST_READING, marks, starts });
     this.#needsReset = saved === undefined;
   }
 
@@ -64,6 +65,7 @@ export class TimestampStore {
   /** Call this before each flush. */
   save(): void {
     const last = this.#last;
+    this.#changed.save(this.#store);
     if (this.#isSaved || last === undefined) return;
     this.#store.write(TIMESTAMP_KEY, encodeTimestamp(last));
     this.#store.write(READING_KEY, encodeReading({ ...this.ttlClock.reading, time: last.time, isCopy: this.#isCopy }));

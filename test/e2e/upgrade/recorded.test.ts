@@ -4,6 +4,7 @@ import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
+import { VERSION } from "../../../src/base/version.ts";
 import { connect, Node, restoreSnapshot } from "../../../src/index.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { temporaryDir } from "../../support/directory.ts";
@@ -53,7 +54,9 @@ test.each(recordings)(
       await using client = await connect({ endpoints: node.clientUrl, ...ROOT });
       const contents = JSON.parse(readFileSync(join(dir, "sealed.json"), "utf8"));
       expect(await contentsOf(client, []), `${place}: ${FROZEN}`).toEqual(contents);
-      expect(messages.includes("loaded the key index from a checkpoint")).toBe(place === "sealed");
+      // A member trusts only the checkpoint of its own build, and verifies all records after an upgrade.
+      const isOwn = place === "sealed" && name === `${VERSION}.tgz`;
+      expect(messages.includes("loaded the key index from a checkpoint")).toBe(isOwn);
     }
   },
 );
