@@ -130,7 +130,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   groups(
     "no-deduplication",
     "an id does not deduplicate",
-    { in: "AddOp", find: "[isAbsent(putData.key)]", replace: "[]" },
+    {
+      in: "AddOp",
+      find: "[isAbsent(putData.key)]",
+      replace: '[{ ...isAbsent(putData.key), result: "notEqual", version: -1 }]',
+    },
     "keeps its due time",
   ),
   queue(
