@@ -119,7 +119,7 @@ export class GroupService {
   }
 
   drain(operator: Client): Promise<void> {
-    return drain(operator, this.#problems);
+    return drain(operator, this.#problems, this.wasFull);
   }
 
   /** No job is lost or commits twice, and the commits of each group are in the order of their adds. */

@@ -32,10 +32,12 @@ const alwaysFails = (kind: Kind | undefined): boolean => kind === "throws" || ki
 const exists = (key: string) => compare.version(key, ">", 0);
 
 /** Waits until no job is waiting or running. Throws as soon as there are `problems`. */
-export async function drain(operator: Client, problems: readonly string[]): Promise<void> {
+export async function drain(operator: Client, problems: readonly string[], wasFull: boolean): Promise<void> {
   const { clock } = operator.host;
   for (const deadline = clock.now() + DRAIN_MS; ; await sleep(clock, 200)) {
     expect(problems).toEqual([]);
+    // A copy of the request that raised the alarm can arrive late, through a member that was paused.
+    if (wasFull) await operator.alarms.disarm().catch(() => {});
     const left = await new Queue(operator, "q").counts(PATIENT);
     if (left.ready + left.delayed + left.held + left.running === 0) return;
     if (clock.now() > deadline) expect.fail(`jobs are left: ${JSON.stringify(left)}`);
@@ -187,7 +189,7 @@ export class Service {
   }
 
   drain(operator: Client): Promise<void> {
-    return drain(operator, this.#problems);
+    return drain(operator, this.#problems, this.wasFull);
   }
 
   /** Each acknowledged job has committed once, or is among the failed jobs. */
