@@ -33,8 +33,8 @@ export class GroupService {
   readonly #started = new Set<number>();
   /** The adds that `remove` has certainly removed. */
   readonly #removed = new Set<number>();
-  /** For each id: the number of adds at the end of the last `remove` that may have been applied. */
-  readonly #mayBeRemovedBelow = new Map<string, number>();
+  /** The calls of `remove`. Each may have removed the adds of its id whose numbers are `below`. */
+  readonly #removals: { readonly id: string; below: number }[] = [];
   readonly #problems: string[] = [];
   #runs = 0;
 
@@ -94,14 +94,12 @@ export class GroupService {
     // The job may move meanwhile.
     await sleep(client.host.clock, 100 * chance);
     if (chance > 0.5) return void (await job.retry());
-    const earlier = this.#mayBeRemovedBelow.get(add.id) ?? 0;
     // This stays if the outcome is unknown, or if the process crashes.
-    const pending = Number.MAX_SAFE_INTEGER - ++this.#runs;
-    this.#mayBeRemovedBelow.set(add.id, pending);
+    const removal = { id: add.id, below: Infinity };
+    this.#removals.push(removal);
     const isRemoved = await job.remove();
     if (isRemoved) this.#removed.add((job.data as Add).number);
-    if (this.#mayBeRemovedBelow.get(add.id) === pending)
-      this.#mayBeRemovedBelow.set(add.id, isRemoved ? Math.max(earlier, this.#adds.length) : earlier);
+    removal.below = isRemoved ? this.#adds.length : 0;
   }
 
   async #run({ host: { clock, random } }: Client, queue: Queue<Add>, job: Job<Add>): Promise<void> {
@@ -143,7 +141,9 @@ export class GroupService {
     const keys = new Set(kvs.map((kv) => kv.keyText()));
     const ended = committed.union(new Set(failed.map(({ data }) => (data as Add).number)));
     const isKept = ({ id, number }: Add): boolean =>
-      ended.has(number) || keys.has(`q/data/${id}`) || number < (this.#mayBeRemovedBelow.get(id) ?? 0);
+      ended.has(number) ||
+      keys.has(`q/data/${id}`) ||
+      this.#removals.some((each) => each.id === id && number < each.below);
     const lastAdds = [...new Map(adds.map((add) => [add.id, add])).values()];
     expect(
       lastAdds.filter((add) => !isKept(add)),
