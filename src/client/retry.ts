@@ -7,7 +7,7 @@ import { exponentialBackoff, withJitter } from "../base/backoff.ts";
 import { type ErrorCode, StoreError } from "../base/errors.ts";
 import { isBacklogged } from "../protocol/channel.ts";
 import { OLD_AUTH_REVISION } from "../protocol/identity.ts";
-import { isSerializableTxn, ruleOf } from "../protocol/request-table.ts";
+import { failsWithoutLeader, ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
 import { hasTtlPut } from "../protocol/ttl-puts.ts";
 
@@ -84,11 +84,6 @@ export function keepsOrder(error: unknown): boolean {
 export function mayLackLeader(request: Request, error: unknown): boolean {
   if (!StoreError.is(error) || error.code === "LEADER_CHANGED") return false;
   return TRANSIENT.has(error.code) && failsWithoutLeader(request);
-}
-
-/** A transaction of serializable reads prefers the leader, but needs none. */
-export function failsWithoutLeader(request: Request): boolean {
-  return ruleOf(request, "needsLeader") && !(request.kind === "txn" && isSerializableTxn(request));
 }
 
 /** A long poll would show only after seconds that there is a leader again. Its caller polls again anyway. */

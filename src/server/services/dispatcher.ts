@@ -89,14 +89,21 @@ export class Dispatcher {
     }
   }
 
-  #run(handler: Handler, request: Request, call: Call, caller: Waiter<Response>): void {
+  /**
+   * `permissions` are those that have admitted the request, also if it was held since. Each change of users or roles creates
+   * a new such object, and `recheck` then checks the request again.
+   */
+  #run(
+    handler: Handler,
+    request: Request,
+    call: Call,
+    caller: Waiter<Response>,
+    permissions: object = this.#raftHost.machine.users.permissions,
+  ): void {
     try {
-      // Each change of users or roles creates a new `permissions` object. If it has changed, `recheck` checks the
-      // permissions again.
-      const { permissions } = this.#raftHost.machine.users;
       for (const delay of this.#delays) {
         if (!delay.delays(request)) continue;
-        this.#runAfter(delay, handler, request, call, caller);
+        this.#runAfter(delay, handler, request, call, caller, permissions);
         return;
       }
       const dispatch = handler(request, call);
@@ -119,14 +126,21 @@ export class Dispatcher {
     }
   }
 
-  #runAfter(delay: Delay, handler: Handler, request: Request, call: Call, caller: Waiter<Response>): void {
+  #runAfter(
+    delay: Delay,
+    handler: Handler,
+    request: Request,
+    call: Call,
+    caller: Waiter<Response>,
+    permissions: object,
+  ): void {
     delay.hold(request, call, {
       resolve: () => {
         // The member's own timeout begins only now. `encoded` is no longer valid.
         const now = this.#clock.now();
         const deadline = Math.min(call.callerDeadline, now + this.#requestTimeoutMs);
         const timeoutMs = call.callerDeadline - now;
-        this.#run(handler, request, { ...call, timeoutMs, deadline, encoded: undefined }, caller);
+        this.#run(handler, request, { ...call, timeoutMs, deadline, encoded: undefined }, caller, permissions);
       },
       reject: (error) => caller.reject(this.#responder.explainError(error)),
     });

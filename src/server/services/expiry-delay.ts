@@ -6,7 +6,7 @@ import { StoreError } from "../../base/errors.ts";
 import { NO_LEASE } from "../../base/ids.ts";
 import type { Waiter } from "../../base/waiter.ts";
 import { type Clock, sleep, type Timer } from "../../platform/clock.ts";
-import { ruleOf } from "../../protocol/request-table.ts";
+import { failsWithoutLeader } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { SoftState } from "../../raft/ready.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
@@ -41,7 +41,6 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   /** Set while requests must wait. */
   #waiting: PromiseWithResolvers<void> | undefined;
   #isAsking = false;
-  #isReleasing = false;
   /** Set while this member has no leader. */
   #outage: Timer | undefined;
 
@@ -81,19 +80,13 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   }
 
   delays(request: Request): boolean {
-    // A later request must not overtake a held one.
-    if (this.#waiting === undefined && (this.#held.size === 0 || this.#isReleasing)) return false;
-    return SEES_KEYS.has(request.kind) && ruleOf(request, "needsLeader");
+    return this.#waiting !== undefined && SEES_KEYS.has(request.kind) && failsWithoutLeader(request);
   }
 
   /** A held request fails as one that waits for a leader does. */
   hold(_request: Request, call: Call, waiter: Waiter<void>): void {
     this.#held.hold({ ...call, callerDeadline: call.deadline }, () => this.#waiting === undefined, {
-      resolve: () => {
-        this.#isReleasing = true;
-        waiter.resolve();
-        this.#isReleasing = false;
-      },
+      resolve: () => waiter.resolve(),
       reject: (error) => {
         const isLate = StoreError.is(error, "DEADLINE_EXCEEDED");
         waiter.reject(isLate ? new StoreError("TIMEOUT", { outcome: "rejected", cause: error }) : error);
@@ -130,5 +123,7 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   #end(): void {
     this.#waiting?.resolve();
     this.#waiting = undefined;
+    // All at once, as after an election. Otherwise later requests would have to queue, and a steady load would never let that end.
+    this.#held.releaseAll();
   }
 }

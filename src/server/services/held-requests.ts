@@ -72,6 +72,12 @@ export class HeldRequests {
     this.#nextPoll ??= clock.after(POLL_MS, () => this.#poll());
   }
 
+  /** Releases each request whose delay is over, without waiting for a poll and in one iteration of the event loop. */
+  releaseAll(): void {
+    this.#nextPoll?.cancel();
+    this.#poll(Infinity);
+  }
+
   /** Fails all held requests. */
   stop(): void {
     this.#nextPoll?.cancel();
@@ -79,18 +85,18 @@ export class HeldRequests {
     this.#failAll(new StoreError("STOPPED"));
   }
 
-  #poll(): void {
+  #poll(limit: number = RELEASES_PER_ITERATION): void {
     const { raftHost, clock, isLeaderless } = this.#options;
     // The delay cannot end on such a member, but it may on another one.
     const error = raftHost.rejection ?? (isLeaderless() ? new StoreError("NO_LEADER") : undefined);
     if (error !== undefined) this.#failAll(error);
-    const pauseMs = this.#releaseSome() ? 0 : POLL_MS;
+    const pauseMs = this.#releaseSome(limit) ? 0 : POLL_MS;
     this.#nextPoll = this.#held.size === 0 ? undefined : clock.after(pauseMs, () => this.#poll());
   }
 
   /** Returns false if no further request can be released now. */
-  #releaseSome(): boolean {
-    let left = RELEASES_PER_ITERATION;
+  #releaseSome(limit: number): boolean {
+    let left = limit;
     for (const [end, isOver] of this.#held) {
       if (isOver()) {
         end();

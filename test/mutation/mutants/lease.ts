@@ -173,6 +173,12 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/robustness/simulation/ttl-clocks.test.ts", name: "on any member" },
   },
   {
+    id: "l-stop-held-permissions",
+    what: "a held read is served by the permissions from before the member has caught up",
+    edits: [{ in: "Dispatcher.#runAfter", find: "caller, permissions);", replace: "caller);" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-clocks.test.ts", name: "permissions of a held read" },
+  },
+  {
     id: "l-stop-sealed-retries",
     what: "a sealed leader retries its timestamp for ever",
     edits: [{ in: "LeaseExpirer.scheduleTimestamp", find: "this.#hasEnded", replace: "false" }],

@@ -2,6 +2,8 @@
 import { describe, expect, test } from "vitest";
 import { randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { ANONYMOUS } from "../../../src/protocol/identity.ts";
+import type { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { budget } from "../../support/budget.ts";
 import { seededRandom } from "../../support/random.ts";
@@ -176,6 +178,58 @@ describe("the first request does not see a key that has expired", () => {
     await rig.run(30_000);
     rig.start(names);
     expect(await firstValues(rig)).toEqual([0, 0, 0]);
+  });
+});
+
+describe("a member that waits for the deletion of expired keys", () => {
+  const key = new TextEncoder().encode("code");
+
+  /** Restarts a follower that cannot reach the others, and so holds its requests. `meanwhile` runs while it is down. */
+  async function holding(meanwhile?: (leader: Server) => Promise<void>) {
+    const rig = await Rig.open(6);
+    await rig.put("code", 600);
+    await rig.run(2_000);
+    const [leader, name] = [await rig.leader(), await rig.follower()];
+    await rig.stop("close", [name]);
+    await rig.settle(Promise.resolve(meanwhile?.(rig.cluster.server(leader)!)));
+    for (const other of rig.cluster.names.filter((each) => each !== name)) {
+      rig.cluster.partition(name, other);
+      rig.cluster.partition(other, name);
+    }
+    rig.start([name]);
+    expect(await rig.cluster.world.until(() => rig.cluster.server(name) !== undefined, 5_000)).toBe(true);
+    return { rig, member: rig.cluster.server(name)! };
+  }
+
+  test("checks the permissions of a held read again", async () => {
+    const { rig, member } = await holding(async (leader) => {
+      await leader.handle({ kind: "userAdd", name: "root", password: "secret" }, PATIENT);
+      await leader.handle({ kind: "userGrantRole", name: "root", role: "root" }, PATIENT);
+      await leader.handle({ kind: "authEnable" }, PATIENT);
+    });
+    const reading = member.handle({ kind: "range", key }, PATIENT, ANONYMOUS);
+    rig.cluster.heal();
+    await expect(rig.settle(reading)).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+  });
+
+  test("serves a transaction of serializable reads, which needs no leader", async () => {
+    const { rig, member } = await holding();
+    const success = [{ kind: "range", key, serializable: true }] as const;
+    const { result } = await rig.settle(member.handle({ kind: "txn", compare: [], success, failure: [] }, PATIENT));
+    expect(result).toMatchObject({ results: [{ count: 1 }] });
+  });
+
+  test("holds no more requests once it serves, so that a steady load cannot keep its queue alive", async () => {
+    const { rig, member } = await holding();
+    const put = { kind: "put", key, value: key } as const;
+    // A read without a key fails at the moment of its release.
+    const first = member.handle({ kind: "range", key: new Uint8Array() }, PATIENT);
+    const isStillDelayed = first.catch(() => member.isDelayed(put));
+    const reads = Array.from({ length: 1_000 }, () => member.handle({ kind: "range", key }, PATIENT));
+    expect(member.isDelayed(put)).toBe(true);
+    rig.cluster.heal();
+    expect(await rig.settle(isStillDelayed)).toBe(false);
+    await rig.settle(Promise.all(reads));
   });
 });
 
