@@ -220,5 +220,5 @@ test("a queue needs only the keys below its name, and a worker throws without th
   const [queue, stop] = [new Queue(ann, "q"), new AbortController()];
   await queue.add(0);
   await queue.work(() => stop.abort(), { signal: stop.signal });
-  expect(await queue.counts()).toEqual({ ready: 0, delayed: 0, running: 0, failed: 0 });
+  expect(await queue.counts()).toEqual({ ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: 0 });
 });

@@ -48,16 +48,25 @@ export class Sorter {
   async #pass(): Promise<void> {
     if (this.#backgroundFailure !== undefined) throw this.#backgroundFailure.error;
     const [{ client, format }, { signal }] = [this.#host, this.#context];
-    const rangeEnd = prefixEnd(format.folder("inbox"));
     for (let from = format.folder("inbox"); ;) {
+      // etcd counts a whole range despite a limit. So a read ends before the next long group.
+      const [long] = [...this.#background.keys()]
+        .map((group) => format.groupFolder("inbox", group))
+        .filter((start) => compareBytes(start, from) >= 0)
+        .sort(compareBytes);
+      const rangeEnd = long ?? prefixEnd(format.folder("inbox"));
+      if (compareBytes(from, rangeEnd) === 0) {
+        from = prefixEnd(rangeEnd);
+        continue;
+      }
       const { kvs, more } = await client.get(from, { rangeEnd, limit: PAGE_KEYS, signal });
       const jobs = kvs.flatMap((kv) => this.#jobOf(kv) ?? []);
       const last = more ? jobs.at(-1)?.group : undefined;
       if (last !== undefined) await this.#sortInBackground(last);
       const whole = jobs.filter(({ group }) => group !== last && !this.#background.has(group));
       await inParallel([...Map.groupBy(whole, ({ group }) => group)], ([group, inbox]) => this.#sort(group, inbox));
-      if (!more) return;
-      const after = following(kvs.at(-1)!.key);
+      if (!more && long === undefined) return;
+      const after = more ? following(kvs.at(-1)!.key) : prefixEnd(rangeEnd);
       const end = last === undefined ? after : prefixEnd(format.groupFolder("inbox", last));
       from = compareBytes(after, end) > 0 ? after : end;
     }
