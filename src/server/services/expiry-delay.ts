@@ -30,7 +30,7 @@ const RETRY_MS = 100;
 
 export interface ExpiryDelayOptions {
   readonly clock: Clock;
-  readonly raftHost: Pick<RaftHost, "rejection" | "machine" | "lastIndexAtStart" | "soft">;
+  readonly raftHost: Pick<RaftHost, "id" | "conf" | "rejection" | "machine" | "lastIndexAtStart" | "soft">;
   readonly electionTimeoutMs: number;
   readonly leases: Pick<PrimaryLessorService, "handle">;
 }
@@ -101,8 +101,11 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   }
 
   get #mayHaveExpiredKeys(): boolean {
-    const { timestamps, lessor } = this.#options.raftHost.machine;
-    return timestamps.last !== undefined && lessor.size > 0;
+    const { id, conf, machine } = this.#options.raftHost;
+    // Another voter may have keys that this member has missed.
+    return (
+      conf.voters.some((voter) => voter !== id) || (machine.timestamps.last !== undefined && machine.lessor.size > 0)
+    );
   }
 
   /** A leader tells the time to live of a lease only once it has caught up. */

@@ -179,6 +179,17 @@ describe("the first request does not see a key that has expired", () => {
     rig.start(names);
     expect(await firstValues(rig)).toEqual([0, 0, 0]);
   });
+
+  test.for(["n1", "n2", "n3"])("on %s, which was stopped before the key was put", async (name) => {
+    const rig = await Rig.open(5);
+    await rig.stop("close", [name]);
+    for (let i = 0; i < 100; i++) await rig.put(`code/${i}`, 10);
+    await rig.run(1_500);
+    await rig.stop("close");
+    await rig.run(30_000);
+    rig.start();
+    expect(await firstValues(rig)).toEqual([0, 0, 0]);
+  });
 });
 
 describe("a member that waits for the deletion of expired keys", () => {
