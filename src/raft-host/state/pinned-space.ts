@@ -95,6 +95,10 @@ export class PinnedSpace {
   /** The reader because of which the state must not grow, if any. */
   get blocker(): EssentialReader | undefined {
     if (!this.isOverLimit || (this.roomBytes >= 0 && this.#volume !== "crowded")) return undefined;
+    return this.essentialReader;
+  }
+
+  get essentialReader(): EssentialReader | undefined {
     return this.#readers.find((reader) => reader.kind !== "optional")?.kind;
   }
 

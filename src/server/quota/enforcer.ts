@@ -277,12 +277,13 @@ export class QuotaEnforcer implements RaftHostObserver {
   }
 
   #describePinned(): string {
-    const { bytes, blocker, roomBytes } = this.#options.raftHost.pinned;
+    const { bytes, blocker, essentialReader, roomBytes } = this.#options.raftHost.pinned;
     const dead = `${formatBytes(bytes)} of compacted revisions`;
-    if (blocker === undefined) return `a snapshot has ended, and the member is freeing ${dead}. Retry`;
-    if (roomBytes >= 0)
+    // A compaction may have made a little room, although the reader goes on.
+    if (essentialReader === undefined) return `a snapshot has ended, and the member is freeing ${dead}. Retry`;
+    if (blocker !== undefined && roomBytes >= 0)
       return `several snapshots have nearly filled the volume. Retry when one has ended, or ${MORE_SPACE}`;
-    const reader = blocker === "backup" ? "the upload of a backup" : "the snapshot for a follower";
+    const reader = essentialReader === "backup" ? "the upload of a backup" : "the snapshot for a follower";
     return `${reader} keeps ${dead} from being freed. Retry when it has ended, or ${MORE_SPACE}`;
   }
 

@@ -343,7 +343,7 @@ describe("QuotaEnforcer", () => {
       notifyWatchers() {},
       raftHost: {
         soft: { role: "leader", term: member.machine.applied.term, leader: memberId(7) },
-        pinned: { bytes: 0, isOverLimit: false, roomBytes: Infinity, blocker: undefined },
+        pinned: { bytes: 0, isOverLimit: false, roomBytes: Infinity, blocker: undefined, essentialReader: undefined },
         linearizable: () => expect.fail("the leader is current"),
         compacted: () => expect.fail("the leader is current"),
         callPeer: () => expect.fail("no compaction can help"),

@@ -32,7 +32,7 @@ class Rig {
       lifetimeMs: 120_000,
       raftHost: {
         soft: this.soft,
-        pinned: { bytes: 0, isOverLimit: false, roomBytes: Infinity, blocker: undefined },
+        pinned: { bytes: 0, isOverLimit: false, roomBytes: Infinity, blocker: undefined, essentialReader: undefined },
         peerClusterId: clusterId(5n),
         id: memberId(6n),
         stateBytes: () => state.sizeBytes(),
