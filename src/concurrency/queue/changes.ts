@@ -8,7 +8,7 @@ import { placeOf, placeValue, waitingValue } from "./format.ts";
 import { handOver } from "./groups.ts";
 import type { QueueHost } from "./host.ts";
 import { inParallel } from "./in-parallel.ts";
-import type { ClearOptions, JobState } from "./job.ts";
+import type { ClearOptions } from "./job.ts";
 import { commitWrite, deleteOf, hintAt, isAbsent, isUnchanged, onlyIf, put, type Write } from "./writes.ts";
 
 /** Deletes the job's key, if that is unchanged. */
@@ -44,8 +44,13 @@ export async function retry(host: QueueHost, first: Found, call: RequestOptions)
   }
 }
 
-/** With `state`, a job that has left this state stays. */
-export async function remove(host: QueueHost, first: Found, call: RequestOptions, state?: JobState): Promise<boolean> {
+/** A job stays if it is not in the `state` or the `group`. A repeated add may name another group than its job has. */
+export async function remove(
+  host: QueueHost,
+  first: Found,
+  call: RequestOptions,
+  { state, group }: ClearOptions = {},
+): Promise<boolean> {
   const [{ format }, { id }] = [host, first];
   const [dataKey, hintKey, nextKey] = [format.dataKey(id), format.hintKey(id), format.nextKey(id)];
   if (first.folder === "failed") {
@@ -64,6 +69,7 @@ export async function remove(host: QueueHost, first: Found, call: RequestOptions
       return await leave(host, first, { compare: [], success: [] }, call);
     }
     if (!isKnown && state !== undefined && stateOf(host, job) !== state) return false;
+    if (group !== undefined && job.group !== group) return false;
     const isHead = job.folder === "ready" || job.folder === "delayed";
     const { compare, success } = await handOver(host, isHead ? job : {}, call);
     // The hint beside a repeated add belongs to a failed job.
@@ -79,7 +85,7 @@ export async function clear(host: QueueHost, { state, group }: ClearOptions, cal
   let noSpace: StoreError | undefined;
   const removeOne = async (job: Found): Promise<void> => {
     try {
-      if (await remove(host, job, call, state)) removed += 1;
+      if (await remove(host, job, call, { state, group })) removed += 1;
     } catch (error) {
       // Only a hand-over needs space. The other jobs may free some.
       if (!StoreError.is(error, "NO_SPACE") || job.group === undefined) throw error;

@@ -143,3 +143,14 @@ test("readyAgeMs is the time since the oldest ready job became due", async () =>
   await runFor(3_000).then(() => add("a"));
   expect(await stage.settle(queue.readyAgeMs())).toBeCloseTo(2_000, -3);
 });
+
+test("clear spares the job of another group, although a repeated add has named this group", async () => {
+  const { stage, queue } = await openQueues();
+  for (const [id, group] of Object.entries({ plain: undefined, other: "b", own: "a" })) {
+    await stage.settle(queue.add("first", { id, group }));
+    await stage.settle(queue.add("second", { id, group: "a" }));
+  }
+  expect(await stage.settle(queue.clear({ group: "a" }))).toBe(1);
+  const jobs = await stage.settle(Promise.all(["plain", "other", "own"].map((id) => queue.get(id))));
+  expect(jobs).toMatchObject([{ group: undefined, data: "second" }, { group: "b", data: "second" }, undefined]);
+});
