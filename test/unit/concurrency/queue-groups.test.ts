@@ -177,6 +177,15 @@ describe("a repeated add", () => {
     expect([got, (await failed()).map(({ data }) => data)]).toEqual([[0, 2], end === "fails" ? [0] : []]);
   });
 
+  test("during a run goes behind the jobs that its group has at the end of that run", async () => {
+    const { stage, queue, start, runFor, runs } = await openQueues();
+    const web = await start();
+    web.work(() => web.sleep(500));
+    for (const id of ["a", "a", "b"]) await stage.settle(queue.add(0, { id, group: "g" })).then(() => runFor(100));
+    await runFor(2_000);
+    expect(runs.map(({ id }) => id)).toEqual(["a", "b", "a"]);
+  });
+
   test("in the job's own commit runs it again, also from another namespace", async () => {
     const { stage, start, runFor } = await openQueues();
     const web = await start();
