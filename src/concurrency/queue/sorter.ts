@@ -18,6 +18,20 @@ const PAGE_KEYS = 256;
 /** So many jobs fit into one transaction, with the default limits of etcd. */
 const BATCH_JOBS_MAX = 32;
 
+/** The lowest and the highest of a group's keys that the watch has reported. */
+interface Span {
+  first: Uint8Array;
+  last: Uint8Array;
+}
+
+/** The adds that the watch has reported, up to a revision. It reports whole revisions, in their order. */
+interface Reported {
+  /** By group. */
+  readonly spans: Map<string, Span>;
+  keys: number;
+  revision: number;
+}
+
 export class Sorter {
   readonly #host: QueueHost;
   readonly #context: ClientCallContext;
@@ -28,6 +42,8 @@ export class Sorter {
   #backgroundFailure: { readonly error: unknown } | undefined;
   /** Lower if the members have a low `maxTxnOps`. */
   #batchJobs = BATCH_JOBS_MAX;
+  /** Undefined if the inbox may have other jobs too. The next pass then reads all of it. */
+  #reported: Reported | undefined;
 
   constructor(host: QueueHost, context: ClientCallContext) {
     this.#host = host;
@@ -35,7 +51,19 @@ export class Sorter {
     this.#passes = new Passes(host, context);
   }
 
-  wake(): void {
+  /** Call this for each put in the inbox, and without one if the watch may have missed some. */
+  wake(kv?: KeyValue): void {
+    const group = kv && this.#host.format.heldJobOf(kv)?.group;
+    const reported = this.#reported;
+    if (kv === undefined || group === undefined || reported === undefined || ++reported.keys > PAGE_KEYS) {
+      this.#reported = undefined;
+    } else {
+      const span = reported.spans.get(group) ?? { first: kv.key, last: kv.key };
+      if (compareBytes(kv.key, span.first) < 0) span.first = kv.key;
+      if (compareBytes(kv.key, span.last) > 0) span.last = kv.key;
+      reported.spans.set(group, span);
+      reported.revision = kv.modRevision;
+    }
     this.#passes.wake();
   }
 
@@ -44,9 +72,32 @@ export class Sorter {
     return this.#passes.run(index, () => this.#pass());
   }
 
-  /** The last group of a page may be long, and would delay the others. So the next page begins after that group. */
+  /** A read of the whole inbox takes etcd time for each deleted key, until a compaction. So adds cause only short reads. */
   async #pass(): Promise<void> {
     if (this.#backgroundFailure !== undefined) throw this.#backgroundFailure.error;
+    const reported = this.#reported;
+    this.#reported = { spans: new Map(), keys: 0, revision: 0 };
+    try {
+      if (reported === undefined || reported.keys === 0 || this.#background.size > 0) await this.#sortAll();
+      else await inParallel([...reported.spans], ([group, span]) => this.#sortSpan(group, span, reported.revision));
+    } catch (error) {
+      this.#reported = undefined;
+      throw error;
+    }
+  }
+
+  /** A later job must wait, because an add before it may lie outside of the span. */
+  async #sortSpan(group: string, { first, last }: Span, revision: number): Promise<void> {
+    const range = { rangeEnd: following(last), maxModRevision: revision, signal: this.#context.signal };
+    const { kvs } = await this.#host.client.get(first, range);
+    await this.#sort(
+      group,
+      kvs.flatMap((kv) => this.#jobOf(kv) ?? []),
+    );
+  }
+
+  /** The last group of a page may be long, and would delay the others. So the next page begins after that group. */
+  async #sortAll(): Promise<void> {
     const [{ client, format }, { signal }] = [this.#host, this.#context];
     for (let from = format.folder("inbox"); ;) {
       // etcd counts a whole range despite a limit. So a read ends before the next long group.
@@ -89,6 +140,7 @@ export class Sorter {
     const end = (): void => {
       this.#background.delete(group);
       // The passes have skipped the group meanwhile.
+      this.#reported = undefined;
       if (isSorted) this.wake();
     };
     const noteFailure = (error: unknown): void => void (this.#backgroundFailure = { error });
@@ -101,7 +153,7 @@ export class Sorter {
     return job;
   }
 
-  /** `inbox` must be the group's whole inbox at one revision, because the keys of skewed clocks are in any order. */
+  /** `inbox` must be the group's whole inbox up to one revision, because the keys of skewed clocks are in any order. */
   async #sort(group: string, inbox: HeldJob[]): Promise<void> {
     const [host, call] = [this.#host, { signal: this.#context.signal }];
     // The sort is stable, so the ticks order the jobs of one transaction.
@@ -109,8 +161,10 @@ export class Sorter {
     for (let moved = 0; moved < inbox.length;) {
       const batch = inbox.slice(moved, moved + this.#batchJobs);
       try {
-        if (!(await commitWrite(host, await append(host, group, batch, call), call)))
+        if (!(await commitWrite(host, await append(host, group, batch, call), call))) {
+          this.#reported = undefined;
           return this.#passes.noteCollision();
+        }
         moved += batch.length;
       } catch (error) {
         if (!StoreError.is(error, "TOO_MANY_OPS") || batch.length === 1) throw error;

@@ -532,6 +532,12 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "Sorter.#sort", find: "a.modRevision - b.modRevision", replace: "0" },
     "in commit order",
   ),
+  foundIn("test/unit/concurrency/sorter.test.ts")(
+    "span-too-new",
+    "a short read of the inbox takes an add that the watch has not reported",
+    { in: "Sorter.#sortSpan", find: "maxModRevision: revision, ", replace: "" },
+    "leaves a later add",
+  ),
   inGroups("sorts-twice", "two sorters number the same job", {
     in: "append",
     find: ", ...jobs.map(isUnchanged)",
