@@ -62,12 +62,8 @@ export async function remove(
     // These two keys do not show whether the job is waiting now.
     const isKnown = isFirst && first.folder !== "next" && first.folder !== "running";
     const job = isKnown ? first : await follow(host, first, call);
-    if (job === undefined) return false;
-    if (job.folder === "running") {
-      if (first.folder !== "next") return false;
-      // The run goes on, but no other follows it.
-      return await leave(host, first, { compare: [], success: [] }, call);
-    }
+    // Also for a repeated add. It has replaced the job's data, which a retry would run.
+    if (job === undefined || job.folder === "running") return false;
     if (!isKnown && state !== undefined && stateOf(host, job) !== state) return false;
     if (group !== undefined && job.group !== group) return false;
     const isHead = job.folder === "ready" || job.folder === "delayed";

@@ -215,6 +215,17 @@ describe("a repeated add", () => {
     expect(got).toEqual(["new"]);
   });
 
+  test("cannot be removed while its id runs, because a retry would run its data", async () => {
+    const { stage, queue, start, runFor } = await openQueues();
+    await stage.settle(queue.add(1, { id: "a" }));
+    const web = await start();
+    web.work(() => web.sleep(5_000));
+    await runFor(500);
+    await stage.settle(queue.add(2, { id: "a" }));
+    const [repeated] = await stage.settle(Array.fromAsync(queue.jobs({ state: "held" })));
+    expect([repeated!.data, await stage.settle(repeated!.remove())]).toEqual([2, false]);
+  });
+
   test("never runs after a later add, or after a removal", async () => {
     const { stage, client, queue, add, start, runFor } = await openQueues();
     await add("a", "b").then(() => add("a", "b"));
