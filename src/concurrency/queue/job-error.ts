@@ -12,7 +12,7 @@ export interface JobErrorOptions {
   readonly retry?: boolean | undefined;
   /**
    * The job runs again after this many milliseconds. That uses up no attempt, and the job's group waits too. With 0 or less,
-   * as from a missing header, the job waits for the worker's `backoffMs`.
+   * as from a missing header, the error costs an attempt and its backoff, like any other.
    */
   readonly retryAfterMs?: number | undefined;
   /** The job keeps the messages of its error's causes too. */
