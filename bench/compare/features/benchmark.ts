@@ -22,11 +22,14 @@ const FLUSH_MS = 1_000;
 const IDLE_SHARE = 0.25;
 const IDLE_MS = 20;
 const IDLE_WAIT_MS = 5_000;
+/** V8 compiles a row's code, and caches fill, in these first rounds. The table shows only the very first, separately. */
+const WARM_ROUNDS = 4;
 const WORST_CELLS = 10;
 /** Only for the estimate of the duration. */
 const CELL_SECONDS = 0.5;
 
 const nameOf = ({ feature, isLarge }: Row): string => `${isLarge ? "large" : "small"}-${feature}`;
+const coldNameOf = (row: Row): string => `cold-${nameOf(row)}`;
 const COLUMNS = Object.keys(INTERFACES) as Interface[];
 
 export const features: Benchmark = {
@@ -74,7 +77,7 @@ function chosen<T>(all: readonly T[], names: readonly string[] | undefined, name
 const rowsOf = ({ features }: Sizes): Row[] =>
   chosen(ROWS, features, (row) => [row.isLarge ? "large" : "small", row.feature, nameOf(row)]);
 const columnsOf = ({ interfaces }: Sizes): Interface[] => chosen(COLUMNS, interfaces, (name) => [name]);
-const secondsOfRow = (sizes: Sizes): number => sizes.rounds * columnsOf(sizes).length * CELL_SECONDS;
+const secondsOfRow = (sizes: Sizes): number => (WARM_ROUNDS + sizes.rounds) * columnsOf(sizes).length * CELL_SECONDS;
 const withReferences = (columns: readonly Interface[]) => new Set(columns.flatMap((name) => [name, INTERFACES[name]]));
 
 async function open({ contender, cluster }: Running, { seed }: Sizes): Promise<Contestant> {
@@ -86,8 +89,9 @@ async function open({ contender, cluster }: Running, { seed }: Sizes): Promise<C
 
 async function runRow(comparison: Comparison, row: Row, all: readonly Side[]): Promise<void> {
   const names = withReferences(columnsOf(comparison.sizes).filter((name) => !row.without?.includes(name)));
-  const sides = all.filter(({ name }) => names.has(name));
-  for (let round = 0; round < comparison.sizes.rounds; round++) {
+  for (let round = -WARM_ROUNDS; round < comparison.sizes.rounds; round++) {
+    // Each command is a new process, which never gets warm.
+    const sides = all.filter(({ name, isCommand }) => names.has(name) && (round >= 0 || !isCommand));
     const prepared: Work[] = [];
     if (row.flushes) {
       // The flush of what the preparations write must not count.
@@ -97,7 +101,8 @@ async function runRow(comparison: Comparison, row: Row, all: readonly Side[]): P
     for (const [i, side] of sides.entries()) {
       const work = prepared[i] ?? (await row.prepare(side.store));
       const metrics = await measure(side, work, all, row.flushes ? FLUSH_MS : 0);
-      comparison.add(NAME, nameOf(row), side.name, metrics);
+      if (round >= 0) comparison.add(NAME, nameOf(row), side.name, metrics);
+      else if (round === -WARM_ROUNDS) comparison.add(NAME, coldNameOf(row), side.name, metrics);
     }
   }
 }
@@ -157,8 +162,8 @@ interface Cell {
   readonly times: string;
 }
 
-function cellsOf(samples: readonly Sample[], row: Row): Cell[] {
-  const ms = (side: string, metric = "cpuMs") => summary(samples, NAME, nameOf(row), side, metric)?.median;
+function cellsOf(samples: readonly Sample[], row: Row, name = nameOf(row)): Cell[] {
+  const ms = (side: string, metric = "cpuMs") => summary(samples, NAME, name, side, metric)?.median;
   const text = (side: string) => `${Math.round(ms(side)!)} ms (client ${Math.round(ms(side, "clientMs")!)})`;
   return COLUMNS.flatMap((column) => {
     const [ours, theirs] = [ms(column), ms(INTERFACES[column])];
@@ -169,8 +174,7 @@ function cellsOf(samples: readonly Sample[], row: Row): Cell[] {
 
 const short = (ratio: number): string => ratio.toFixed(ratio < 1 ? 2 : 1);
 
-function table(samples: readonly Sample[]): string {
-  const cells = ROWS.flatMap((row) => cellsOf(samples, row));
+function matrixOf(cells: readonly Cell[]): string {
   const columns = COLUMNS.filter((name) => cells.some(({ column }) => column === name));
   const matrix = new Table({ head: ["small / large", ...columns], style: { head: [], border: [], compact: true } });
   for (const feature of new Set(cells.map(({ row }) => row.feature))) {
@@ -180,6 +184,12 @@ function table(samples: readonly Sample[]): string {
     };
     matrix.push([feature, ...columns.map((column) => `${ratioOf(column, false)} / ${ratioOf(column, true)}`)]);
   }
+  return matrix.toString();
+}
+
+function table(samples: readonly Sample[]): string {
+  const cells = ROWS.flatMap((row) => cellsOf(samples, row));
+  const cold = matrixOf(ROWS.flatMap((row) => cellsOf(samples, row, coldNameOf(row))));
   // The command line has a list of its own, because the start of Node.js would fill the list.
   const worst = [false, true].flatMap((isCommand) =>
     cells
@@ -188,5 +198,5 @@ function table(samples: readonly Sample[]): string {
       .slice(0, isCommand ? WORST_CELLS / 2 : WORST_CELLS)
       .map(({ row, column, ratio, times }) => `  ${short(ratio)} x  ${row.feature}, ${column}: ${times}`),
   );
-  return [matrix.toString(), "The worst with a large input:", ...worst].join("\n");
+  return [matrixOf(cells), "The first round of each row:", cold, "The worst with a large input:", ...worst].join("\n");
 }

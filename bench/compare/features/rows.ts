@@ -145,6 +145,7 @@ export const ROWS: readonly Row[] = [
     return work(times(Math.min(500, count), () => ({ op: "get", key: keyOf() })));
   }),
   ...reads("range", MANY, (key) => ({ op: "get", key, prefix: true })),
+  ...reads("range-bytes", MANY, (key) => ({ op: "get", key, prefix: true, asBytes: true }), ["cli"]),
   ...reads("range-8k", LONG, (key) => ({ op: "get", key, prefix: true })),
   ...reads("sorted", MANY, (key) => ({ op: "get", key, prefix: true, byValue: true })),
   ...reads("keys-only", MANY, (key) => ({ op: "get", key, prefix: true, keysOnly: true })),

@@ -23,6 +23,7 @@ const (
 type call struct {
 	Op, Key, Value            string
 	Prefix, ByValue, KeysOnly bool
+	AsBytes                   bool
 	Puts                      []call
 	Revision                  int64
 	Count                     int
@@ -86,12 +87,20 @@ func (c call) run(client *clientv3.Client, session **concurrency.Session) (size 
 		if err != nil {
 			return 0, err
 		}
+		for _, kv := range response.Kvs {
+			if !c.AsBytes {
+				readText(kv.Key, kv.Value)
+			}
+		}
 		return len(response.Kvs), nil
 	case "list":
 		for from, end := c.Key, clientv3.GetPrefixRangeEnd(c.Key); ; {
 			page, err := client.Get(ctx, from, clientv3.WithRange(end), clientv3.WithLimit(pageKeys))
 			if err != nil {
 				return 0, err
+			}
+			for _, kv := range page.Kvs {
+				readText(kv.Key, kv.Value)
 			}
 			if size += len(page.Kvs); !page.More {
 				return size, nil
@@ -102,6 +111,9 @@ func (c call) run(client *clientv3.Client, session **concurrency.Session) (size 
 		response, err := client.Delete(ctx, c.Key, clientv3.WithPrefix(), clientv3.WithPrevKV())
 		if err != nil {
 			return 0, err
+		}
+		for _, kv := range response.PrevKvs {
+			readText(kv.Key, kv.Value)
 		}
 		return len(response.PrevKvs), nil
 	case "txn":
@@ -116,6 +128,9 @@ func (c call) run(client *clientv3.Client, session **concurrency.Session) (size 
 		return len(response.Responses), nil
 	case "watch":
 		for response := range client.Watch(ctx, c.Key, clientv3.WithPrefix(), clientv3.WithRev(c.Revision)) {
+			for _, event := range response.Events {
+				readText(event.Kv.Key, event.Kv.Value)
+			}
 			if size += len(response.Events); size >= c.Count {
 				break
 			}
@@ -165,6 +180,13 @@ func (c call) run(client *clientv3.Client, session **concurrency.Session) (size 
 		err = fmt.Errorf("unknown call")
 	}
 	return 1, err
+}
+
+// If it were inlined, the compiler would leave out the strings, which nobody uses.
+//
+//go:noinline
+func readText(key, value []byte) (string, string) {
+	return string(key), string(value)
 }
 
 // What a Go program does in place of a ConfigWatcher: a get, then a watch, and a map of the parsed values.

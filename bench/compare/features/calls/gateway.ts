@@ -3,13 +3,14 @@ import { once } from "node:events";
 import { type IncomingMessage, request } from "node:http";
 import { createInterface } from "node:readline";
 import { json } from "node:stream/consumers";
-import { type Caller, LEASE_TTL, type Put, total } from "./plan.ts";
+import { type Caller, countRead, LEASE_TTL, type Put, total } from "./plan.ts";
 
 /** The longest page that quorate's client asks for. */
 const PAGE_KEYS = 4_096;
 
 /** The fields of all responses that the calls read. */
-interface Response extends Readonly<Record<"kvs" | "prev_kvs" | "responses" | "keys" | "events", readonly Put[]>> {
+interface Response extends Readonly<Record<"kvs" | "prev_kvs" | "responses" | "keys", readonly Put[]>> {
+  readonly events: readonly { readonly kv: Put }[];
   readonly more?: boolean;
   readonly ID: string;
   readonly key: string;
@@ -18,6 +19,9 @@ interface Response extends Readonly<Record<"kvs" | "prev_kvs" | "responses" | "k
 
 const base64 = (text: string): string => Buffer.from(text).toString("base64");
 const putOf = ({ key, value }: Put): Put => ({ key: base64(key), value: base64(value) });
+const bytesOf = (encoded = ""): Buffer => Buffer.from(encoded, "base64");
+const readText = ({ key, value }: Put): number => bytesOf(key).toString().length + bytesOf(value).toString().length;
+const readBytes = ({ key, value }: Put): number => bytesOf(key).length + bytesOf(value).length;
 /** Each prefix ends with a slash, which "0" follows. */
 const rangeOf = (prefix: string): object => ({ key: base64(prefix), range_end: base64(`${prefix.slice(0, -1)}0`) });
 
@@ -50,17 +54,18 @@ export function gatewayCaller(endpoint: string): Caller {
       case "get": {
         const range = call.prefix ? rangeOf(call.key) : { key: base64(call.key) };
         const sort = call.byValue ? { sort_target: "VALUE", sort_order: "ASCEND" } : {};
-        return (await post("kv/range", { ...range, ...sort, keys_only: call.keysOnly })).kvs.length;
+        const { kvs } = await post("kv/range", { ...range, ...sort, keys_only: call.keysOnly });
+        return countRead(kvs, call.asBytes ? readBytes : readText);
       }
       case "list":
         for (let [size, from] = [0, call.key]; ;) {
           const { kvs, more } = await post("kv/range", { ...rangeOf(call.key), key: base64(from), limit: PAGE_KEYS });
-          size += kvs.length;
+          size += countRead(kvs, readText);
           if (!more) return size;
           from = `${atob(kvs.at(-1)!.key)}\0`;
         }
       case "delete":
-        return (await post("kv/deleterange", { ...rangeOf(call.key), prev_kv: true })).prev_kvs.length;
+        return countRead((await post("kv/deleterange", { ...rangeOf(call.key), prev_kv: true })).prev_kvs, readText);
       case "txn": {
         const compare = [{ key: base64(call.key), target: "VERSION", version: 0 }];
         const success = call.puts.map((put) => ({ request_put: putOf(put) }));
@@ -68,7 +73,7 @@ export function gatewayCaller(endpoint: string): Caller {
       }
       case "watch": {
         const body = { create_request: { ...rangeOf(call.key), start_revision: call.revision } };
-        return stream("watch", body, ({ events }) => events?.length ?? 0, call.count);
+        return stream("watch", body, ({ events = [] }) => countRead(events, ({ kv }) => readText(kv)), call.count);
       }
       case "lease":
         return withLease((ID) => post("lease/keepalive", { ID }));

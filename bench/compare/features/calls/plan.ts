@@ -5,7 +5,10 @@ export interface Put {
   readonly value: string;
 }
 
-/** Each call results in a size: the number of keys, events or bytes that it got, or else 1. Lease ids are decimal. */
+/**
+ * Each call results in a size: the number of keys, events or bytes that it got, or else 1. Lease ids are decimal. A caller
+ * reads each key and value that it gets as text, as most applications do.
+ */
 export type Call =
   | ({ readonly op: "put" } & Put)
   | {
@@ -14,6 +17,8 @@ export type Call =
       readonly prefix?: boolean;
       readonly byValue?: boolean;
       readonly keysOnly?: boolean;
+      /** The caller reads the bytes, and makes no text. */
+      readonly asBytes?: boolean;
     }
   /** Reads a prefix in pages. */
   | { readonly op: "list"; readonly key: string }
@@ -45,6 +50,13 @@ export interface Plan {
 export type Caller = (call: Call) => Promise<number>;
 
 export const LEASE_TTL = 600;
+
+/** Counts the items. `read` returns the length of an item's key and value, so that no compiler can leave the reading out. */
+export function countRead<T>(items: readonly T[], read: (item: T) => number): number {
+  let count = 0;
+  for (const item of items) if (read(item) > 0) count++;
+  return count;
+}
 
 /** Resolves to the sum of the results' sizes. */
 export async function runPlan({ calls, callers }: Plan, caller: Caller): Promise<number> {
