@@ -86,6 +86,7 @@ export interface OpenOptions {
   /** The size at which a WAL segment is full. Default `SEGMENT_BYTES`. */
   readonly segmentBytes?: number | undefined;
   readonly valueCacheBytes?: number | undefined;
+  readonly blockCacheBytes?: number | undefined;
   /** Whether to look for an index checkpoint. Default false. */
   readonly usesCheckpoint?: boolean;
 }
@@ -171,7 +172,7 @@ export async function createDataDir(disk: Disk, options: CreateOptions): Promise
  * the state are verified later, by the `scan` that every start runs, or by a `scrub`.
  */
 export async function openDataDir(disk: Disk, options: OpenOptions): Promise<DataDir> {
-  const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES, valueCacheBytes } = options;
+  const { checksum, log = silent, clock, segmentBytes = SEGMENT_BYTES, valueCacheBytes, blockCacheBytes } = options;
   const retry = new DescriptorRetry(clock, log);
   const walOptions: SegmentsOptions = { disk, path: WAL, segmentBytes, log, retry };
   const lock = options.lock ?? (await disk.lock());
@@ -197,6 +198,7 @@ export async function openDataDir(disk: Disk, options: OpenOptions): Promise<Dat
       values,
       hasCheckpoint,
       valueCacheBytes,
+      blockCacheBytes,
       retry,
     });
     opened.push(state);

@@ -35,6 +35,7 @@ export interface ReceiveOptions {
   readonly at: EntryId;
   readonly checksum: Checksum;
   readonly valueCacheBytes?: number | undefined;
+  readonly blockCacheBytes?: number | undefined;
   /** Gets each record as it arrives. Do not rely on any of them before `SnapshotReceiver.finish` resolves. */
   readonly onRecord?: (key: Uint8Array, value: Uint8Array) => void;
 }
@@ -45,6 +46,7 @@ export class SnapshotReceiver {
   readonly #at: EntryId;
   readonly #checksum: Checksum;
   readonly #valueCacheBytes: number | undefined;
+  readonly #blockCacheBytes: number | undefined;
   readonly #path: string;
   readonly #reader: SnapshotReader;
   #database: Database | undefined;
@@ -70,6 +72,7 @@ export class SnapshotReceiver {
     this.#at = options.at;
     this.#checksum = options.checksum;
     this.#valueCacheBytes = options.valueCacheBytes;
+    this.#blockCacheBytes = options.blockCacheBytes;
     this.#path = path;
     this.#database = database;
     // The packer reuses its buffer.
@@ -160,6 +163,7 @@ export class SnapshotReceiver {
         checksum: this.#checksum,
         inventory: this.#inventory,
         valueCacheBytes: this.#valueCacheBytes,
+        blockCacheBytes: this.#blockCacheBytes,
       });
       this.#requireAllWrites(state, path);
       return state;

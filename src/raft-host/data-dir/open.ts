@@ -89,8 +89,8 @@ export async function openMember(
     throw error;
   }
   const usesCheckpoint = world.checkpointRevisions !== undefined;
-  const { valueCacheBytes } = limits;
-  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, usesCheckpoint };
+  const { valueCacheBytes, blockCacheBytes } = limits;
+  const opening = { lock, checksum, log, clock, segmentBytes, valueCacheBytes, blockCacheBytes, usesCheckpoint };
   const dir = await openDataDir(disk, opening).catch((error: unknown) => {
     throw withRecoveryHint(error, name, listed, world);
   });

@@ -443,6 +443,7 @@ class IncomingSnapshot {
       at: { index: message.index, term: message.snapshotTerm },
       checksum: this.#world.checksum,
       valueCacheBytes: limitsOf(this.#world).valueCacheBytes,
+      blockCacheBytes: limitsOf(this.#world).blockCacheBytes,
       onRecord: (key, value) => this.#loader.record(key, value),
     });
   }

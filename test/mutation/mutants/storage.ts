@@ -405,4 +405,10 @@ export const STORAGE_MUTANTS: readonly Mutant[] = [
     { in: "StateBackend.#flush", find: "if (this.hasReaders)", replace: "if (false)" },
     "pins records of the database",
   ),
+  {
+    id: "stale-cached-block",
+    what: "the block cache serves a block whose large values have moved",
+    edits: [{ in: "currentOf", find: "cached?.crc === (crc | 0)", replace: "true" }],
+    probe: { kind: "rule", file: "test/unit/storage/block-cache.test.ts", name: "finds the values that have moved" },
+  },
 ];

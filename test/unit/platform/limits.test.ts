@@ -103,6 +103,7 @@ describe("the sum of the sizes", () => {
     flushBytes: 4,
     writeBufferBytes: 2,
     valueCacheBytes: 1,
+    blockCacheBytes: 1,
     recentChangesBytes: 1,
     compactedTombstonesBytes: 1,
   };
