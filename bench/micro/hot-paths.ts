@@ -66,6 +66,7 @@ function memoryState(): StateStore {
     read: (key) => records.get(name(key)),
     write: (key, value) => void records.set(name(key), value),
     readRevision: (main, sub) => revisions.get(slotOf(main, sub)),
+    cachedValue: () => undefined,
     peekRevision: (main, sub) => revisions.get(slotOf(main, sub)),
     readRevisionHead: (main, sub) => {
       const record = revisions.get(slotOf(main, sub));

@@ -13,11 +13,8 @@ const OVERHEAD = 500;
 export const RESPONSE_BYTES_MAX: number = 192 << 20;
 
 export class ResultLimit {
-  /**
-   * The result is sent immediately, so only the bytes to send count. It can be encoded straight from the stored
-   * records, without an object for each key-value.
-   */
-  readonly isPacked: boolean;
+  /** Only the bytes to send count against `bytes`. Otherwise each key-value also counts with its overhead. */
+  readonly #countsOnlyBytes: boolean;
   #left: number;
   /** The result exceeded the limit, and is incomplete. */
   exceeded: boolean = false;
@@ -28,10 +25,10 @@ export class ResultLimit {
 
   /**
    * `bytes` is the limit, or 0 if no caller waits for the result. `heldBytesMax` is a second limit, in which each
-   * key-value counts with its overhead even if it is packed: an embedded client makes objects of them.
+   * key-value counts with its overhead even in a page: an embedded client makes objects of them.
    */
-  constructor(bytes: number, isPacked: boolean = false, heldBytesMax: number = Infinity) {
-    this.isPacked = isPacked;
+  constructor(bytes: number, countsOnlyBytes: boolean = false, heldBytesMax: number = Infinity) {
+    this.#countsOnlyBytes = countsOnlyBytes;
     this.#left = bytes;
     this.bytes = bytes;
     this.#memoryLeft = heldBytesMax;
@@ -52,7 +49,7 @@ export class ResultLimit {
    * for all later calls too. Call it only while `wanted`.
    */
   take(bytes: number): boolean {
-    this.#left -= this.isPacked ? bytes : bytes + OVERHEAD;
+    this.#left -= this.#countsOnlyBytes ? bytes : bytes + OVERHEAD;
     this.heldBytes += bytes + OVERHEAD;
     this.#memoryLeft -= bytes + OVERHEAD;
     if (this.lacksMemory) this.#left = 0;

@@ -1,8 +1,12 @@
 /** Converts a result with many key-values in slices. All at once would block the application's event loop. */
 import type { Clock } from "../platform/clock.ts";
 import { TimeSlice } from "../platform/time-slice.ts";
+import { readKeyValue } from "../protocol/common-messages.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
+import { MsgpackReader } from "../protocol/msgpack.ts";
+import { listsOf, pagesIn, withKeyValues } from "../protocol/paged-results.ts";
 import type { Result } from "../protocol/responses.ts";
+import { StoredKeyValue } from "../protocol/stored-key-value.ts";
 
 /** So many key-values take a few milliseconds. */
 export const CONVERTED_AT_ONCE_MAX = 1_024;
@@ -11,7 +15,7 @@ const DECODED_AT_ONCE_BYTES: number = 64 << 10;
 /** How many key-values are converted between two looks at the clock. */
 const CONVERSIONS_PER_CHECK = 32;
 
-/** Of a connection's responses, it decodes only one at a time. Otherwise they could arrive faster, and pile up in memory. */
+/** For gRPC, which has no pages. It decodes only one response at a time. Otherwise they could arrive faster, and pile up in memory. */
 export class SlicedDecoder {
   readonly #clock: Clock;
   #isBusy = false;
@@ -25,29 +29,60 @@ export class SlicedDecoder {
     return message.length > DECODED_AT_ONCE_BYTES && !this.#isBusy;
   }
 
-  /** Like `convertInSlices`. Call it in the same step as `accepts`. */
+  /** Returns `result` with the converted key-values. Call it in the same step as `accepts`. */
   async decode<R extends Result>(result: R, kvs: Iterable<KeyValue>, convert: (kv: KeyValue) => KeyValue): Promise<R> {
     this.#isBusy = true;
     try {
-      return await convertInSlices(this.#clock, result, kvs, convert);
+      const converted = await convertInSlices(this.#clock, kvs, convert);
+      return withKeyValues(result, () => converted);
     } finally {
       this.#isBusy = false;
     }
   }
 }
 
-/** Returns a range or a delete like `result`, with the converted records as its key-values. */
-export async function convertInSlices<R extends Result, T>(
+export async function convertInSlices(
   clock: Clock,
-  result: R,
-  records: Iterable<T>,
-  convert: (record: T) => KeyValue,
-): Promise<R> {
+  kvs: Iterable<KeyValue>,
+  convert: (kv: KeyValue) => KeyValue,
+): Promise<KeyValue[]> {
   const slice = TimeSlice.of(clock);
-  const kvs: KeyValue[] = [];
-  for (const record of records) {
-    if (kvs.length % CONVERSIONS_PER_CHECK === 0 && slice.isOver()) await slice.next();
-    kvs.push(convert(record));
+  const converted: KeyValue[] = [];
+  for (const kv of kvs) {
+    if (converted.length % CONVERSIONS_PER_CHECK === 0 && slice.isOver()) await slice.next();
+    converted.push(convert(kv));
   }
-  return result.kind === "range" ? { ...result, kvs } : { ...result, prevKvs: kvs };
+  return converted;
+}
+
+/** Makes the key-values that the application gets from the pages of one result. They share no bytes with the pages. */
+export class ReceivedPages {
+  readonly #lists = new Map<number, KeyValue[]>();
+
+  /** `list` is the index in `listsOf`. Throws `RangeError` for malformed bytes. */
+  add(list: number, keyValues: Uint8Array): void {
+    const kvs = this.#lists.get(list) ?? [];
+    this.#lists.set(list, kvs);
+    const from = new MsgpackReader(keyValues, 0, "short key-values");
+    while (!from.isAtEnd) kvs.push(new StoredKeyValue(readKeyValue(from)));
+  }
+
+  /** Returns `rest` with all its key-values. */
+  complete<R extends Result>(rest: R): R {
+    let list = 0;
+    return withKeyValues(rest, () => this.#lists.get(list++) ?? []);
+  }
+}
+
+/** Decodes the pages of a result in this thread, and frees them. */
+export async function receiveInSlices(result: Result, slice: TimeSlice): Promise<ReceivedPages> {
+  const received = new ReceivedPages();
+  for (const [list, each] of listsOf(result).entries()) {
+    for (const page of pagesIn(each)) {
+      if (slice.isOver()) await slice.next();
+      received.add(list, page.keyValues);
+      page.free();
+    }
+  }
+  return received;
 }

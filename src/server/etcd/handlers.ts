@@ -3,7 +3,7 @@
 import type { Method } from "../../protocol/etcd/messages.ts";
 import type { Identity } from "../../protocol/identity.ts";
 import type { Request } from "../../protocol/requests.ts";
-import type { RangeResult } from "../../protocol/responses.ts";
+import type { Result } from "../../protocol/responses.ts";
 import type { MemoryAccount } from "../../transport/memory-budget.ts";
 
 export interface Caller {
@@ -25,10 +25,11 @@ export interface Caller {
 
 /** A large response in chunks. Each chunk is encoded on demand. */
 export interface ChunkedResponse {
-  readonly result: RangeResult;
+  readonly result: Result;
   /** The memory that the response takes until its last chunk is encoded. */
   readonly cost: number;
-  protobuf(): Iterable<Uint8Array>;
+  /** Yields after each chunk, and returns all of them. */
+  protobuf(): Generator<undefined, readonly Uint8Array[], undefined>;
   /** The chunks can be iterated several times. They keep little more than `cost` alive, so they may wait for a client. */
   json(): Promise<Iterable<string>>;
 }

@@ -38,7 +38,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
   reads(
     "no-window",
     "all results are queued on the port at once",
-    { in: "ResultWindow.#sendNext", find: "this.#left <= 0", replace: "false" },
+    { in: "ResultWindow.#sendNext", find: "2 * this.usedBytes >= windowBytes", replace: "false" },
     "gets one window",
     "transport/port-results",
   ),
@@ -54,6 +54,13 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     "any number of responses wait to be decoded in slices",
     { in: "SlicedDecoder.accepts", find: "!this.#isBusy", replace: "true" },
     "none piles up",
+    "transport/long-results",
+  ),
+  reads(
+    "close-drops-pages",
+    "a member that closes drops the rest of a write's result",
+    { in: "PagedResponses.flush", find: "this.#window.flush();", replace: "" },
+    "sends the rest of a write",
     "transport/long-results",
   ),
   reads(

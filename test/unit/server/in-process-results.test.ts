@@ -31,9 +31,9 @@ test.each<Request>([
   const result = member.ask(request);
   const expected = textOf(result);
   const clock = new NodeClock();
-  // Each look at the clock takes a millisecond.
+  // Each look at the clock takes a whole slice.
   let now = 0;
-  vi.spyOn(clock, "now").mockImplementation(() => now++);
+  vi.spyOn(clock, "now").mockImplementation(() => (now += 5));
   let holders = 0;
   const channel = new InProcessChannel(
     {

@@ -3,11 +3,7 @@ import { describe, expect, test } from "vitest";
 import { toHex } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { clusterId, leaseId, memberId, NO_LEASE, revision } from "../../../src/base/ids.ts";
-import { PackedRange, writeResponse } from "../../../src/protocol/fast-path.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
-import { pack } from "../../../src/protocol/msgpack.ts";
-import { RESULTS } from "../../../src/protocol/request-table.ts";
-import type { RangeResult } from "../../../src/protocol/responses.ts";
 import {
   alarmKey,
   type ClientRecord,
@@ -35,10 +31,8 @@ import {
   leaseKey,
   type MemberRecord,
   memberKey,
-  PackedPut,
   RESULT_FORM,
 } from "../../../src/state-machine/records.ts";
-import { HEADROOM } from "../../../src/state-machine/state-store.ts";
 import { revisionKey } from "../../../src/storage/revision-list.ts";
 import { FROZEN } from "../../support/frozen.ts";
 import { testSeed } from "../../support/seed.ts";
@@ -174,18 +168,6 @@ describe("round trip", () => {
       fc.property(anyKv, fc.nat(), (one, sub) => {
         const record = encodePut(one);
         expect(decodeRevision(one.modRevision, record)).toEqual(one);
-        const packed = new PackedPut(one.modRevision, encodePut(one, HEADROOM));
-        const amidOthers = Uint8Array.of(1, ...encodePut(one, HEADROOM), 2).subarray(1, -1);
-        const result = new PackedRange(
-          revision(9),
-          [packed, new PackedPut(one.modRevision, amidOthers, true)],
-          true,
-          sub,
-        );
-        const plain: RangeResult = { kind: "range", revision: revision(9), kvs: [one, one], more: true, count: sub };
-        expect(result.kvs).toEqual(plain.kvs);
-        const written = writeResponse(7, 3, result)!;
-        expect(Buffer.compare(written, pack([null, null, 7, 3, RESULTS.write(plain)]))).toBe(0);
         const key = revisionKey(one.modRevision, sub);
         const head = {
           key: one.key,

@@ -3,15 +3,18 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { NO_LEASE, type Revision, revision } from "../../../src/base/ids.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
-import { encodeResponse } from "../../../src/protocol/codec.ts";
-import { encodeKeyValues } from "../../../src/protocol/fast-path.ts";
+import { encodeClientHello, encodeResponse } from "../../../src/protocol/codec.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
+import { pagesIn } from "../../../src/protocol/paged-results.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult, Result } from "../../../src/protocol/responses.ts";
+import { StoredKeyValue } from "../../../src/protocol/stored-key-value.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { CONVERTED_AT_ONCE_MAX } from "../../../src/transport/long-results.ts";
+import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
+import { CONVERTED_AT_ONCE_MAX, SlicedDecoder } from "../../../src/transport/long-results.ts";
+import { PAGE_WINDOW_BYTES, PageDecoder } from "../../../src/transport/page-decoder.ts";
 import { PortChannels, type ToListener } from "../../../src/transport/port-channel.ts";
-import { Rig, responseOf, STAMP } from "../../support/client-rig.ts";
+import { Rig, type RigOptions, responseOf, STAMP } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
 
 const at = revision(5);
@@ -28,59 +31,116 @@ const GET: Request = { kind: "range", ...ALL };
 const DELETE: Request = { kind: "deleteRange", ...ALL, prevKv: true };
 const RANGE: RangeResult = { kind: "range", revision: at, count: 9_999, more: true, kvs: KVS };
 const DELETED: Result = { kind: "deleteRange", revision: at, deleted: KVS.length, prevKvs: KVS };
+const TXN: Result = { kind: "txn", revision: at, succeeded: true, results: [RANGE, { ...RANGE, kvs: [] }, DELETED] };
+/** Five times the window. */
+const HUGE: RangeResult = { ...RANGE, kvs: Array(1_000).fill({ ...KVS[0], value: new Uint8Array(10_000).fill(7) }) };
+const SHORT: RangeResult = { ...RANGE, kvs: KVS.slice(0, 1) };
 const timeoutMs = 60_000;
 
 /** `toEqual` takes seconds for so many objects. */
 const shown = (result: Result): string =>
-  JSON.stringify(result, (_, value) => (value instanceof Uint8Array || typeof value === "bigint" ? `${value}` : value));
+  JSON.stringify(result, function (this: Record<string, unknown>, name, value) {
+    const own = this[name];
+    if (own instanceof Uint8Array) return Buffer.from(own).toString("base64");
+    return own instanceof StoredKeyValue ? { ...own } : typeof own === "bigint" ? `${own}` : value;
+  });
+
+/** Each look at this clock takes 3 ms, so a slice has room for one page. */
+function slow(real: Clock): Clock {
+  let looks = 0;
+  const now = (): number => real.now() + 3 * looks++;
+  return new Proxy<Clock>(real, { get: (_, name: keyof Clock) => (name === "now" ? now : real[name]?.bind(real)) });
+}
 
 describe("over a WebSocket", () => {
-  /** A channel that converts 100 key-values in a millisecond. */
-  async function open() {
-    const rig = await Rig.open();
-    const progress = { converted: 0 };
-    const now = (): number => rig.world.clock.now() + progress.converted / 100;
-    const clock = new Proxy<Clock>(rig.world.clock, {
-      get: (real, name: keyof Clock) => (name === "now" ? now : real[name]?.bind(real)),
-    });
-    const convert = (kv: KeyValue): KeyValue => {
-      progress.converted += 1;
-      return kv;
-    };
-    const channel = await rig.channel({ clock, convert });
-    const call = async (request: Request, ...results: readonly Result[]) => {
-      const calls = results.map(() => channel.call(request, { timeoutMs }));
+  async function open(options: RigOptions = {}) {
+    const rig = await Rig.open(options);
+    const channel = await rig.channel();
+    /** The member responds to all these calls at once. */
+    const call = async (request: Request, results: readonly Result[], signal?: AbortSignal) => {
+      const calls = results.map(() => channel.call(request, { timeoutMs, signal }));
       await rig.until(() => rig.held.length === results.length);
-      for (const [i, result] of results.entries()) rig.held[i]!.resolve(responseOf(result));
+      for (const [i, held] of rig.held.splice(0).entries()) held.resolve(responseOf(results[i]!));
       return calls;
     };
-    return { rig, channel, progress, call };
+    const pageBytes = (): number =>
+      rig.sentByServer.reduce((sum, frame) => sum + (frame[4] === FROM_SERVER.page ? frame.length : 0), 0);
+    return { rig, channel, call, pageBytes };
   }
 
-  test.each([
-    [GET, RANGE],
-    [DELETE, DELETED],
-  ])("a long $kind is decoded in slices, also if the connection ends meanwhile", async (request, result) => {
-    const { rig, channel, progress, call } = await open();
-    const [responding] = await call(request, result);
-    await rig.until(() => progress.converted > 0);
-    expect(progress.converted).toBeLessThan(KVS.length / 2);
-    channel.close();
-    expect(shown((await rig.settle(responding!)).result)).toBe(shown(result));
-    expect(progress.converted).toBe(KVS.length);
+  test.each([RANGE, DELETED, TXN, HUGE])("a long $kind arrives in pages", async (result) => {
+    const { rig, call, pageBytes } = await open();
+    const [responding] = await call(GET, [result]);
+    expect(shown((await rig.settle(responding!)).result) === shown(result)).toBe(true);
+    expect(pageBytes()).toBeGreaterThan(100_000);
+    expect(Math.max(...rig.sentByServer.map(({ length }) => length))).toBeLessThanOrEqual(64 << 10);
   });
 
-  test("a long response that arrives meanwhile is decoded at once, so that none piles up", async () => {
-    const { rig, progress, call } = await open();
-    const responses = await rig.settle(Promise.all(await call(GET, RANGE, RANGE)));
-    expect(responses.map(({ result }) => shown(result) === shown(RANGE))).toEqual([true, true]);
-    expect(progress.converted).toBe(KVS.length);
+  test("a short response waits behind one window of pages at most", async () => {
+    const { rig, call, pageBytes } = await open();
+    const [long, short] = await call(GET, [HUGE, SHORT]);
+    await rig.until(() => rig.sentByServer.at(-1)![4] === FROM_SERVER.response);
+    expect(pageBytes()).toBeLessThan(1.01 * PAGE_WINDOW_BYTES);
+    expect(await rig.settle(Promise.race([long!.then(() => "long"), short!.then(() => "short")]))).toBe("short");
+    await rig.settle(long!);
   });
 
-  test("a malformed key-value in a later slice ends the call and the connection", async () => {
+  test("reads that find the queue full start over in their order, and none is rejected", async () => {
+    let reads = 0;
+    const handle = async () => {
+      reads += 1;
+      return responseOf(HUGE);
+    };
+    const { rig, channel } = await open({ rejectBacklogBytes: 4 << 20, handle });
+    const finished: number[] = [];
+    const loop = async (name: number): Promise<void> => {
+      for (let i = 0; i < 2; i++) await channel.call(GET, { timeoutMs }).then(() => finished.push(name));
+    };
+    await rig.settle(Promise.all([0, 1, 2].map(loop)));
+    expect(finished).toEqual([0, 1, 2, 0, 1, 2]);
+    expect(reads).toBeGreaterThan(finished.length);
+  });
+
+  test("a cancelled result stops, and frees the window for the next", async () => {
+    const { rig, call, pageBytes } = await open();
+    const controller = new AbortController();
+    const [cancelled] = await call(GET, [HUGE], controller.signal);
+    controller.abort();
+    expect(await failure(cancelled!)).toMatchObject({ code: "CANCELLED" });
+    await rig.quiet();
+    expect(pageBytes()).toBeLessThan(3 * PAGE_WINDOW_BYTES);
+    const [next] = await call(GET, [HUGE]);
+    expect((await rig.settle(next!)).result).toHaveProperty("kvs.length", HUGE.kvs.length);
+  });
+
+  test("a member that closes sends the rest of a write's result", async () => {
+    const { rig, call, pageBytes } = await open();
+    const [responding] = await call(DELETE, [{ ...DELETED, prevKvs: HUGE.kvs } as Result]);
+    await rig.until(() => pageBytes() > 0);
+    void rig.listener.close();
+    expect((await rig.settle(responding!)).result).toHaveProperty("prevKvs.length", HUGE.kvs.length);
+  });
+
+  test("the pages count against `maxReceiveBytes`, and fail only their call", async () => {
+    const rig = await Rig.open({ handle: async () => responseOf(HUGE) });
+    const channel = await rig.channel({ maxReceiveBytes: 1 << 20 });
+    for (const request of [GET, GET]) {
+      expect((await rig.failure(channel.call(request, { timeoutMs }))).error.code).toBe("RESPONSE_TOO_LARGE");
+    }
+  });
+
+  test("credit for pages that were not sent ends the connection", async () => {
+    const rig = await Rig.open();
+    const raw = await rig.raw();
+    raw.send([FROM_CLIENT.hello, ...encodeClientHello(2, 1_000)], [FROM_CLIENT.pageCredit, 0, 0, 0, 1]);
+    await rig.until(() => raw.closed !== undefined);
+    expect(raw.closed).toContain("credit");
+  });
+
+  test("a malformed key-value in a later page ends the call and the connection", async () => {
     const { rig, channel, call } = await open();
     const malformed = { ...KVS[0]!, modRevision: -1 as Revision };
-    const [responding] = await call(DELETE, { ...DELETED, prevKvs: [...KVS, malformed] } as Result);
+    const [responding] = await call(DELETE, [{ ...DELETED, prevKvs: [...KVS, malformed] } as Result]);
     expect(await rig.settle(failure(responding!))).toMatchObject({
       code: "CONNECTION_LOST",
       outcome: "unknown",
@@ -90,44 +150,87 @@ describe("over a WebSocket", () => {
   });
 });
 
-test("from a member's thread, each iteration decodes a part of the window, and returns only those buffers", async () => {
-  const world = new SimulatedWorld({ seed: 1 });
-  const sent: ToListener[] = [];
-  let converted = 0;
-  const channels = new PortChannels({
-    memberId: STAMP.memberId,
-    clock: world.clock,
-    send: (message) => void sent.push(message),
-    convert: (kv) => {
-      converted += 1;
-      return kv;
-    },
-  });
-  const channel = channels.open(undefined);
-  const [long, short] = [channel.call(GET, { timeoutMs }), channel.call(GET, { timeoutMs })];
-  const calls = sent.filter((message) => message[0] === "call");
-  const respond = ([, id, number, body]: (typeof calls)[number]): void =>
-    channels.receive([
-      "response",
-      id,
-      number,
-      body.length,
-      encodeResponse(responseOf({ ...RANGE, kvs: [] })).slice(),
-      "read",
-    ]);
-  const partLength = CONVERTED_AT_ONCE_MAX / 2;
-  for (let start = 0; start < KVS.length; start += partLength) {
-    const bytes = encodeKeyValues(KVS.slice(start, start + partLength), (size) => new ArrayBuffer(size));
-    channels.receive(["part", calls[0]![1], calls[0]![2], "large", { range: 0, bytes }]);
+describe("the decoder of a connection", () => {
+  function open() {
+    const world = new SimulatedWorld({ seed: 1 });
+    const credits: number[] = [];
+    return { world, credits, decoder: new PageDecoder(slow(world.clock), (bytes) => credits.push(bytes)) };
   }
-  calls.forEach(respond);
-  // The response of another call does not wait.
-  await short;
-  expect(converted).toBe(CONVERTED_AT_ONCE_MAX);
-  const returned = (): number => sent.filter(([type]) => type === "partArrived").length;
-  await world.until(() => returned() > 0, timeoutMs);
-  expect(returned() * partLength).toBeLessThanOrEqual(converted);
-  expect(converted).toBeLessThan(KVS.length);
-  expect(shown((await world.settle(long)).result)).toBe(shown(RANGE));
-  expect(await world.until(() => returned() * partLength === KVS.length, timeoutMs)).toBe(true);
+
+  test("decodes in slices, and lets only one result arrive ahead of that", async () => {
+    const { world, credits, decoder } = open();
+    const add = (call: number) => {
+      for (const page of pagesIn(HUGE)) decoder.add(call, 0, page.keyValues, Infinity);
+      return decoder.complete(call, responseOf({ ...HUGE, kvs: [] }))!;
+    };
+    const first = add(2);
+    const { length } = credits;
+    expect([decoder.isIdle, length > 15]).toEqual([false, true]);
+    const second = add(4);
+    expect(credits).toHaveLength(length);
+    for (const { result } of await world.settle(Promise.all([first, second]))) {
+      expect(result).toHaveProperty("kvs.length", HUGE.kvs.length);
+    }
+    expect(credits.length).toBeGreaterThanOrEqual(2 * length);
+  });
+
+  test.each([RANGE, DELETED, TXN])("cuts a long $kind from a member that sends no pages", async (result) => {
+    const { world, decoder } = open();
+    const message = new Uint8Array(encodeResponse(responseOf(result), STAMP));
+    const decoding = decoder.complete(2, decoder.cut(2, message, 0, STAMP))!;
+    expect(decoder.isIdle).toBe(false);
+    expect(shown((await world.settle(decoding)).result) === shown(result)).toBe(true);
+    expect(() => decoder.cut(4, message.subarray(0, -1), 0, STAMP)).toThrow(RangeError);
+  });
+});
+
+test("over gRPC, a long response that arrives meanwhile is decoded at once, so that none piles up", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const [decoder, message] = [new SlicedDecoder(slow(world.clock)), new Uint8Array(1 << 20)];
+  const decoding = decoder.decode(RANGE, KVS, (kv) => kv);
+  expect(decoder.accepts(message)).toBe(false);
+  expect((await world.settle(decoding)).kvs).toHaveLength(KVS.length);
+  expect(decoder.accepts(message)).toBe(true);
+});
+
+describe("from a member's thread", () => {
+  /** The long result of one call arrives, and then the short one of another. */
+  function open(window: "large" | "write") {
+    const world = new SimulatedWorld({ seed: 1 });
+    const sent: ToListener[] = [];
+    const channels = new PortChannels({ memberId: STAMP.memberId, clock: world.clock, send: (one) => sent.push(one) });
+    const channel = channels.open(undefined);
+    const request = window === "write" ? DELETE : GET;
+    const [long, short] = [channel.call(request, { timeoutMs }), channel.call(request, { timeoutMs })];
+    const calls = sent.filter((message) => message[0] === "call");
+    const pages = [...pagesIn(RANGE)];
+    for (const { count, keyValues: bytes } of pages) {
+      channels.receive(["part", calls[0]![1], calls[0]![2], window, { list: 0, count, bytes }]);
+    }
+    for (const [, id, number, body, , , kind] of calls) {
+      const rest = encodeResponse(responseOf({ ...RANGE, kvs: [] })).slice();
+      channels.receive(["response", id, number, body.length, rest, kind]);
+    }
+    return { world, sent, channels, long, short, pages };
+  }
+
+  test.each(["large", "write"] as const)("each iteration decodes and frees a part of the %s window", async (window) => {
+    const { world, sent, long, short, pages } = open(window);
+    const sizeOf = (): number => pages.reduce((sum, page) => sum + (page.bytes.length === 0 ? page.size : 0), 0);
+    // The response of another call does not wait.
+    await short;
+    expect(sizeOf()).toBe(pages[0]!.size);
+    const returned = (): number => sent.reduce((sum, one) => sum + (one[0] === "partArrived" ? one[2] : 0), 0);
+    await world.until(() => returned() > 0, timeoutMs);
+    expect(returned()).toBeLessThanOrEqual(sizeOf());
+    expect(pages.at(-1)!.bytes.length).toBeGreaterThan(0);
+    expect(shown((await world.settle(long)).result)).toBe(shown(RANGE));
+    expect(await world.until(() => returned() === sizeOf(), timeoutMs)).toBe(true);
+  });
+
+  test("the result of a write is not lost if the member stops before it is decoded", async () => {
+    const { channels, long } = open("write");
+    channels.stop();
+    expect(shown((await long).result)).toBe(shown(RANGE));
+  });
 });

@@ -1,13 +1,11 @@
 /** The results of reads on the port to a member's thread, on virtual time. */
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { NO_CLUSTER, NO_LEASE, revision } from "../../../src/base/ids.ts";
-import { encodeKeyValues } from "../../../src/protocol/fast-path.ts";
+import { NO_CLUSTER } from "../../../src/base/ids.ts";
 import type { RangeRequest, Request, TxnRequest } from "../../../src/protocol/requests.ts";
 import type { Result } from "../../../src/protocol/responses.ts";
 import type { WireWatchResponse } from "../../../src/protocol/watch.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
-import { ReceivedParts, ResultWindow } from "../../../src/transport/port-results.ts";
 import { failure } from "../../support/failure.ts";
 import { testSeed } from "../../support/seed.ts";
 import { SimulatedPort } from "../../support/simulated-port.ts";
@@ -44,7 +42,9 @@ async function embedded() {
 
 /** Comparing a megabyte with `toEqual` takes seconds. */
 const shown = (result: Result): string =>
-  JSON.stringify(result, (_, value) => {
+  JSON.stringify(result, function (this: Record<string, unknown>, name) {
+    // Not the replacer's second argument, which is the result of a key-value's `toJSON`.
+    const value = this[name];
     if (value instanceof Uint8Array) return Buffer.from(value).toString("base64");
     if (typeof value === "bigint") return String(value);
     const isRecord = typeof value === "object" && value !== null && !Array.isArray(value);
@@ -100,28 +100,6 @@ test("a blocked application gets one window of large results, and other calls do
   port.unblock();
   await world.settle(Promise.all(calls));
   for (const { result } of await world.settle(Promise.all(reads))) expect(result.kvs).toHaveLength(KEYS);
-});
-
-test("the buffers of parts are used again, and dropped when the window is idle", () => {
-  const kv = {
-    key: key(0),
-    value: new Uint8Array(VALUE_BYTES),
-    createRevision: revision(1),
-    modRevision: revision(1),
-    version: 1,
-    lease: NO_LEASE,
-  };
-  const result = { kind: "range", revision: revision(1), count: KEYS, more: false, kvs: Array(KEYS).fill(kv) } as const;
-  const window = new ResultWindow(WINDOW_BYTES);
-  const send = (): Set<ArrayBuffer> => {
-    const sent: ArrayBuffer[] = [];
-    window.send({ result, sendPart: ({ bytes }) => void sent.push(bytes.buffer), finish() {} });
-    for (const buffer of sent) window.release(buffer);
-    expect(sent).toHaveLength(KEYS);
-    return new Set(sent);
-  };
-  const [first, second] = [send(), send()];
-  expect([first.size, new Set([...first, ...second]).size]).toEqual([4, 8]);
 });
 
 test("results that wait for the port count in the budget of all listeners, until they are sent", async () => {
@@ -216,19 +194,4 @@ test("reads that wait for room fail when the member stops", async () => {
   await world.runFor(100);
   await world.settle(server.close());
   expect(await world.settle(error)).toMatchObject({ code: "STOPPED" });
-});
-
-test("the key-values of a part are converted when it arrives, and not at the end", () => {
-  const at = revision(1);
-  const kv = { key: key(0), value: key(1), createRevision: at, modRevision: at, version: 1, lease: NO_LEASE };
-  const converted = { ...kv, version: 2 };
-  const seen: unknown[] = [];
-  const parts = new ReceivedParts();
-  parts.add({ range: 0, bytes: encodeKeyValues([kv], (bytes) => new ArrayBuffer(bytes)) }, (each) => {
-    seen.push(each);
-    return converted;
-  });
-  expect(seen).toEqual([kv]);
-  const rest = { kind: "range", revision: at, count: 1, more: false, kvs: [] } as const;
-  expect(parts.complete(rest)).toEqual({ ...rest, kvs: [converted] });
 });

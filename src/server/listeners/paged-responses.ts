@@ -1,0 +1,145 @@
+/**
+ * The long results of one client connection. They are sent in pages, one result after the other. If too many wait, a
+ * further read drops its result, waits in line, and starts over. A rejected read could lose to other callers forever.
+ */
+import { StoreError } from "../../base/errors.ts";
+import type { Clock } from "../../platform/clock.ts";
+import { bytesIn, isLong } from "../../protocol/paged-results.ts";
+import type { Response } from "../../protocol/responses.ts";
+import { pageFrame } from "../../transport/client-wire.ts";
+import type { MemoryAccount } from "../../transport/memory-budget.ts";
+import { resultCost } from "../../transport/memory-costs.ts";
+import type { Connection } from "../../transport/network.ts";
+import { type ResultTransfer, ResultWindow } from "../../transport/result-window.ts";
+
+export interface PagedResponsesOptions {
+  readonly clock: Clock;
+  readonly connection: Connection;
+  readonly account: MemoryAccount;
+  readonly windowBytes: number;
+  /** Reads wait in line while more bytes than this are queued. */
+  readonly queuedBytesMax: number;
+  /** Sends a response whose pages are sent. */
+  readonly respond: (call: number, rest: Response) => void;
+}
+
+export interface RepeatableRead {
+  /** Undefined if the request is no read, or if its result cannot be long. */
+  readonly restart: (() => void) | undefined;
+  reject(error: unknown): void;
+}
+
+interface Queued extends ResultTransfer {
+  readonly bytes: number;
+  readonly cost: number;
+}
+
+export class PagedResponses {
+  readonly #options: PagedResponsesOptions;
+  readonly #window: ResultWindow;
+  readonly #queued = new Map<number, Queued>();
+  /** The reads that wait, oldest first, with the size of the result that they have dropped. */
+  readonly #line = new Map<RepeatableRead, number>();
+  /** The read that has left the line, until it has its result. */
+  #restarted: RepeatableRead | undefined;
+  /** The size of the results that are not sent completely. */
+  queuedBytes: number = 0;
+
+  constructor(options: PagedResponsesOptions) {
+    this.#options = options;
+    this.#window = new ResultWindow(options.windowBytes);
+  }
+
+  /** The bytes of the pages on their way. */
+  get sentBytes(): number {
+    return this.#window.usedBytes;
+  }
+
+  has(call: number): boolean {
+    return this.#queued.has(call);
+  }
+
+  /** Call this when a read has ended, with its response unless it has failed. True if it now waits in line. */
+  defers(read: RepeatableRead, response: Response | undefined): boolean {
+    if (read === this.#restarted) {
+      this.#restarted = undefined;
+      this.#advanceLine();
+      return false;
+    }
+    if (read.restart === undefined || response === undefined || !isLong(response.result)) return false;
+    const bytes = bytesIn(response.result);
+    if (this.#line.size === 0 && this.#restarted === undefined && this.#hasRoom(bytes)) return false;
+    this.#line.set(read, bytes);
+    return true;
+  }
+
+  send(call: number, { header, result }: Response): void {
+    const { connection, account, respond } = this.#options;
+    const queued: Queued = {
+      result,
+      bytes: bytesIn(result),
+      cost: resultCost(result),
+      sendPage: (list, page) => connection.send(pageFrame(call, list, page), () => page.free()),
+      finish: (rest) => {
+        this.#remove(call, queued);
+        respond(call, { header, result: rest });
+      },
+    };
+    this.#queued.set(call, queued);
+    this.queuedBytes += queued.bytes;
+    account.hold(queued.cost);
+    this.#window.send(queued);
+  }
+
+  /** Returns false for more bytes than were sent. */
+  credit(bytes: number): boolean {
+    if (bytes > this.sentBytes) return false;
+    this.#window.release(bytes);
+    return true;
+  }
+
+  cancel(call: number): void {
+    const queued = this.#queued.get(call);
+    if (queued === undefined) return;
+    this.#remove(call, queued);
+    this.#window.drop(queued);
+  }
+
+  /** The connection is about to close, so no more credit will arrive. */
+  flush(): void {
+    this.#window.flush();
+  }
+
+  /** The connection has ended. */
+  close(): void {
+    // The newest goes first, so that the window begins no other result.
+    for (const call of [...this.#queued.keys()].reverse()) this.cancel(call);
+    const waiting = [...this.#line.keys()];
+    this.#line.clear();
+    for (const read of waiting) read.reject(new StoreError("CANCELLED"));
+  }
+
+  #remove(call: number, { bytes, cost }: Queued): void {
+    this.#queued.delete(call);
+    this.queuedBytes -= bytes;
+    this.#options.account.hold(-cost);
+    this.#advanceLine();
+  }
+
+  #hasRoom(bytes: number): boolean {
+    const { queuedBytesMax, account } = this.#options;
+    return this.#queued.size === 0 || (this.queuedBytes <= queuedBytesMax && account.hasCapacity(bytes));
+  }
+
+  /** In a later iteration, so that the result of the last read is queued by then. */
+  #advanceLine(): void {
+    if (this.#line.size === 0) return;
+    this.#options.clock.defer(() => {
+      const [first] = this.#line;
+      if (first === undefined || this.#restarted !== undefined || !this.#hasRoom(first[1])) return;
+      [this.#restarted] = first;
+      this.#line.delete(first[0]);
+      first[0].restart!();
+    });
+  }
+}
