@@ -45,6 +45,6 @@ export class StoredKeyValue extends Printable implements KeyValue {
     const text = decodeValidUtf8(this.value);
     if (text === undefined) throw new SyntaxError("JSON must be encoded in UTF-8");
     // Some editors write a byte order mark, which is not valid JSON.
-    return JSON.parse(text.replace(/^\ufeff/, "")) as T;
+    return JSON.parse(text.charCodeAt(0) === 0xfeff ? text.slice(1) : text) as T;
   }
 }

@@ -4,6 +4,8 @@ import {
   compareBytes,
   concatBytes,
   decodeUtf8,
+  decodeUtf8From,
+  decodeValidUtf8,
   EMPTY,
   encodeUtf8,
   equalBytes,
@@ -90,4 +92,20 @@ describe(`bytes (seed ${seed})`, () => {
     const view = viewOf(Uint8Array.of(1, 2, 3, 4).subarray(1, 3));
     expect([view.byteLength, view.getUint8(0), view.getUint8(1)]).toEqual([2, 2, 3]);
   });
+});
+
+test(`short and long text decodes as the platform's decoder does (seed ${seed})`, async () => {
+  const ascii = fc.uint8Array({ max: 0x7f, maxLength: 80, size: "max" });
+  await fc.assert(
+    fc.property(ascii, fc.uint8Array({ maxLength: 2 }), fc.nat(5), (first, last, start) => {
+      const all = concatBytes([first, last]);
+      const text = Buffer.from(all).toString();
+      expect([decodeUtf8(all), decodeUtf8From(all, start)]).toEqual([
+        text,
+        Buffer.from(all.subarray(start)).toString(),
+      ]);
+      expect(decodeValidUtf8(all)).toBe(text.includes("\ufffd") ? undefined : text);
+    }),
+    { seed },
+  );
 });

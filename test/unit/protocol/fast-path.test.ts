@@ -5,7 +5,7 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, NO_LEASE, revision } from "../../../src/base/ids.ts";
-import { encodeRequest } from "../../../src/protocol/codec.ts";
+import { encodeRequest, encodeWatchResponse, SharedEvents } from "../../../src/protocol/codec.ts";
 import { writeRequest, writeResponse, writeResult } from "../../../src/protocol/fast-path.ts";
 import { Messages } from "../../../src/protocol/fields.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
@@ -14,6 +14,7 @@ import { REQUESTS, RESULTS } from "../../../src/protocol/request-table.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult, Result } from "../../../src/protocol/responses.ts";
 import { anyRequest } from "../../support/arbitraries.ts";
+import { responseOf, STAMP } from "../../support/client-rig.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();
@@ -149,4 +150,16 @@ test("keys and values that are not bytes fall back to the tables, which reject t
       expect(() => encodeRequest(request)).toThrow(expect.objectContaining({ code: "INVALID_REQUEST" }));
     }
   }
+});
+
+test.each([0, 200, 2 ** 40, -1])("a batch of puts for watcher %d has the bytes of the usual encoder", (watchId) => {
+  const kvs = [small(1, 0), small(300, 70_000), { ...small(5, 5), lease: leaseId(-7n) }];
+  const { header } = responseOf({ kind: "put", revision: revision(5) });
+  const flags = { created: false, canceled: false, fragment: false, compactRevision: 0, cancelReason: "" };
+  const response = { header, watchId, ...flags, events: kvs.map((kv) => ({ type: "put", kv }) as const) };
+  const fast = Buffer.from(encodeWatchResponse(response, STAMP));
+  // From the second response on, a fan-out uses msgpackr.
+  const shared = new SharedEvents();
+  shared.encode(response, STAMP);
+  expect(fast.equals(Buffer.concat(shared.encode(response, STAMP)))).toBe(true);
 });
