@@ -76,8 +76,31 @@ const DISPOSE_POLYFILL = ["dispose", "asyncDispose"]
   .map((name) => `Symbol.${name} ??= Symbol.for("Symbol.${name}");`)
   .join("\n");
 
+/** A bundler cannot drop a property. So this removes the rules that only members read from the request table, and their code with them. */
+const withoutMemberRules = {
+  name: "without-member-rules",
+  transform(code, id) {
+    if (!id.endsWith("request-table.ts")) {
+      if (/ruleOf\(.*"(adds|ui)"|\b(addedBy|requirementOf)\(/.test(code))
+        this.error(`${id} reads a rule that browsers lack`);
+      return null;
+    }
+    let rest = code;
+    const visit = (node) => {
+      if (node.type === "Property" && ["adds", "requires", "ui"].includes(node.key.name)) {
+        const end = code[node.end] === "," ? node.end + 1 : node.end;
+        // Spaces keep the positions for the source map.
+        rest = rest.slice(0, node.start) + code.slice(node.start, end).replace(/./g, " ") + rest.slice(end);
+      } else for (const child of Object.values(node)) if (typeof child === "object" && child !== null) visit(child);
+    };
+    visit(this.parse(code, { lang: "ts" }));
+    return { code: rest, map: null };
+  },
+};
+
 const forBrowsers = (input, output) => ({
   input: at(input),
+  plugins: [withoutMemberRules],
   platform: "browser",
   resolve: { alias: { "msgpackr/pack": at("src/protocol/small-packr.ts"), "crc-32": at("src/base/small-crc32.ts") } },
   transform: { target: "es2025" },

@@ -76,6 +76,7 @@ export const pemFile: Schema<string> = confidential(
 export const integer: Schema<number> = schema("an integer", Number.isSafeInteger);
 export const count: Schema<number> = schema("a non-negative integer", (n) => Number.isSafeInteger(n) && Number(n) >= 0);
 export const positive: Schema<number> = schema("a positive integer", (n) => Number.isSafeInteger(n) && Number(n) > 0);
+export const finite: Schema<number> = schema("a finite number", (value) => Number.isFinite(value));
 /** Milliseconds or bytes. `Infinity` means no limit. */
 export const aboveZero: Schema<number> = schema("above 0", (value) => typeof value === "number" && value > 0);
 /** A TTL. Other durations are in milliseconds, and their names say so. */
@@ -100,6 +101,7 @@ export function id<T extends bigint>(what: string): Schema<T> {
   return schema(`${what} (a bigint)`, is);
 }
 
+// @__NO_SIDE_EFFECTS__
 export function func<T extends (...args: never) => unknown>(): Schema<T> {
   return schema("a function", (value) => typeof value === "function");
 }
@@ -194,6 +196,16 @@ export function object<T extends object>(fields: Fields<T>, ...required: readonl
       return undefined;
     },
   };
+}
+
+/** Like `object`, with the fields of `base` too. A bundler keeps an unused schema whose fields have a spread, and drops this one. */
+// @__NO_SIDE_EFFECTS__
+export function extended<T extends object, Base extends object>(
+  base: Fields<Base>,
+  fields: Fields<Omit<NoInfer<T>, keyof Base>>,
+  ...required: readonly (keyof T & string)[]
+): Schema<T> {
+  return object({ ...base, ...fields } as unknown as Fields<T>, ...required);
 }
 
 function unknown(name: string, known: ReadonlyMap<string, Schema<unknown>>): Issue {

@@ -3,7 +3,7 @@ import { concatBytes, encodeUtf8, toByteString, unshared } from "../base/bytes.t
 import { malformedRequest, StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
 import { quoted } from "../base/printable.ts";
-import { check, func, object, type Schema, seconds, textOrBytes } from "../base/validate.ts";
+import { check, extended, func, type Schema, seconds, textOrBytes } from "../base/validate.ts";
 import { bytesOf } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { compare, type Op, op } from "../client/txn.ts";
@@ -33,8 +33,7 @@ export interface InitializeOptions extends LockOptions {
   readonly skipIfRunning?: string | Uint8Array | undefined;
 }
 
-const OPTIONS: Schema<InitializeOptions> = object({
-  ...LOCK_FIELDS,
+const OPTIONS: Schema<InitializeOptions> = extended(LOCK_FIELDS, {
   expireAfter: seconds,
   skipIfRunning: textOrBytes,
 });

@@ -1,6 +1,6 @@
 import type { Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, count as countSchema, flag, object, type Schema } from "../base/validate.ts";
+import { check, count as countSchema, extended, flag, type Schema } from "../base/validate.ts";
 import { bytesOf, CALL, type RequestOptions, type StoredKeyValue } from "../client/kv.ts";
 import type { ClientView } from "../client/namespace.ts";
 import { hasOtherName, prefixOf } from "../lock-queue/queue.ts";
@@ -47,7 +47,7 @@ export interface LockStatus {
   readonly freePermits: number | undefined;
 }
 
-const OPTIONS: Schema<LockStatusOptions> = object({ ...CALL, limit: countSchema, serializable: flag });
+const OPTIONS: Schema<LockStatusOptions> = extended(CALL, { limit: countSchema, serializable: flag });
 const PROCESS = /^(?:\[[^\]]*\] )?(\d+)@(\S+)/;
 
 /**

@@ -3,7 +3,17 @@ import { unshared } from "../base/bytes.ts";
 import { forCaller, malformedRequest, messageOf, StoreError, throwForCaller } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
-import { check, type Fields, func, object, positive, type Schema, seconds, textOrBytes } from "../base/validate.ts";
+import {
+  check,
+  extended,
+  type Fields,
+  func,
+  object,
+  positive,
+  type Schema,
+  seconds,
+  textOrBytes,
+} from "../base/validate.ts";
 import { boundTo } from "../client/bound-keys.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { bytesOf, CALL } from "../client/kv.ts";
@@ -65,11 +75,10 @@ export interface LeadershipOptions extends LockOptions {
 
 export const LOCK_FIELDS: Fields<LockOptions> = { ...CALL, ttl: seconds };
 export const LOCK_OPTIONS: Schema<LockOptions> = object(LOCK_FIELDS);
-const OPTIONS_WITH_VALUE: Schema<ExclusiveLockOptions | LeadershipOptions> = object({
-  ...LOCK_FIELDS,
+const OPTIONS_WITH_VALUE: Schema<ExclusiveLockOptions | LeadershipOptions> = extended(LOCK_FIELDS, {
   value: textOrBytes,
 });
-const SEMAPHORE_OPTIONS: Schema<SemaphoreOptions> = object({ ...LOCK_FIELDS, weight: positive });
+const SEMAPHORE_OPTIONS: Schema<SemaphoreOptions> = extended(LOCK_FIELDS, { weight: positive });
 export const TTL = 10;
 const EXCLUSIVE = { permits: undefined, waits: true } as const;
 /** The backoff before `withLeadership` reruns a job that has failed. */

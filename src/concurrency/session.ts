@@ -3,7 +3,7 @@ import { toHex } from "../base/bytes.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import { type LeaseId, NO_LEASE } from "../base/ids.ts";
 import { jsonOf } from "../base/printable.ts";
-import { check, firstArgument, object, type Schema, seconds } from "../base/validate.ts";
+import { check, extended, firstArgument, type Schema, seconds } from "../base/validate.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import { CALL, leaseSchema, type RequestOptions } from "../client/kv.ts";
 import type { KeepAlive, LeaseKeepAliveResponse } from "../client/lease.ts";
@@ -27,7 +27,7 @@ export interface SessionOptions extends RequestOptions {
   readonly lease?: LeaseId | undefined;
 }
 
-const OPTIONS: Schema<SessionOptions> = object({ ...CALL, ttl: seconds, lease: leaseSchema });
+const OPTIONS: Schema<SessionOptions> = extended(CALL, { ttl: seconds, lease: leaseSchema });
 export const sessionSchema: Schema<Session> = firstArgument("a session", "assertHeld", "orphan");
 
 const TTL = 60;

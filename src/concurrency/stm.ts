@@ -1,7 +1,7 @@
 import { exponentialBackoff } from "../base/backoff.ts";
 import { decodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import { forCaller, malformedRequest, StoreError, throwForCaller } from "../base/errors.ts";
-import { check, func, listOf, object, oneOf, positive, type Schema, textOrBytes } from "../base/validate.ts";
+import { check, extended, func, listOf, oneOf, positive, type Schema, textOrBytes } from "../base/validate.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import {
   bytesOf,
@@ -51,8 +51,7 @@ export interface StmOptions extends WaitOptions {
   readonly maxAttempts?: number | undefined;
 }
 
-const OPTIONS: Schema<StmOptions> = object({
-  ...CALL,
+const OPTIONS: Schema<StmOptions> = extended(CALL, {
   isolation,
   prefetch: listOf(textOrBytes),
   maxAttempts: positive,

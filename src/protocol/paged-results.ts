@@ -62,7 +62,8 @@ export function viewsOf(pages: Iterable<Page>): KeyValue[] {
 }
 
 export function writtenIn(result: Result): WrittenPages | undefined {
-  return result instanceof PagedRange ? result.written : undefined;
+  // Not `instanceof`, which would put the class into each client's bundle.
+  return (result as Partial<PagedRange>).written;
 }
 
 export function keyValuesOf(list: ListResult): readonly KeyValue[] {

@@ -2,7 +2,7 @@
 import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import { StoreError } from "../../base/errors.ts";
 import { quoted } from "../../base/printable.ts";
-import { check, integer, object, type Schema } from "../../base/validate.ts";
+import { check, extended, integer, type Schema } from "../../base/validate.ts";
 import { bytesOf, CALL, type RequestOptions } from "../../client/kv.ts";
 import type { ClientView } from "../../client/namespace.ts";
 import { clientSchema } from "../call-context.ts";
@@ -14,7 +14,7 @@ export interface IncrementOptions extends RequestOptions {
   readonly by?: number | undefined;
 }
 
-const OPTIONS: Schema<IncrementOptions> = object({ ...CALL, by: integer });
+const OPTIONS: Schema<IncrementOptions> = extended(CALL, { by: integer });
 
 const COUNTER: StateFormat<number> = {
   name: "increment",

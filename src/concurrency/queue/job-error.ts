@@ -1,7 +1,7 @@
 /** The error with which a job decides about its own retry, and the texts of a job's errors. */
 import { errorChainOf, messageOf, stackOf } from "../../base/errors.ts";
 import { escapeControls } from "../../base/printable.ts";
-import { check, flag, isObject, object, type Schema, schema } from "../../base/validate.ts";
+import { check, finite, flag, isObject, object, type Schema, schema } from "../../base/validate.ts";
 
 /** A global symbol, because `quorate` and `quorate/client` each have their own copy of this file. */
 const BRAND = Symbol.for("quorate.JobError");
@@ -21,7 +21,7 @@ export interface JobErrorOptions {
 
 const OPTIONS: Schema<JobErrorOptions> = object({
   retry: flag,
-  retryAfterMs: schema("a finite number", Number.isFinite),
+  retryAfterMs: finite,
   cause: schema("anything", () => true),
 });
 
