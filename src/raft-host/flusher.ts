@@ -79,7 +79,10 @@ export class Flusher {
   }
 
   start(): void {
-    this.#timer = this.#options.clock.every(this.#options.flushIntervalMs, () => this.#maybeFlush());
+    this.#timer = this.#options.clock.every(this.#options.flushIntervalMs, () => {
+      this.#state.blockCache.age(this.#options.flushIntervalMs);
+      this.#maybeFlush();
+    });
     const { voters, votersOutgoing, learners } = this.#options.raft.conf;
     // The trailing window is for followers. Without any, each later start would only read it again.
     if (voters.length + votersOutgoing.length + learners.length === 1) this.#compactUpTo(this.#state.appliedIndex);

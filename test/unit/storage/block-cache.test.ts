@@ -39,17 +39,14 @@ async function open(blockCacheBytes: number) {
   await state.scan(() => {});
   const database: Database = await opening.mock.results[0]!.value;
   const flush = (): Promise<void> => state.flush(at(state.appliedIndex + 1, 1));
-  const write = async (mains: readonly number[]): Promise<void> => {
-    for (const main of mains) {
-      state.writeRevision(main, 0, recordOf(main));
-      if (main % 40 === 0) await flush();
-    }
-  };
-  await write(MAINS);
+  for (const main of MAINS) {
+    state.writeRevision(main, 0, recordOf(main));
+    if (main % 40 === 0) await flush();
+  }
   /** The revisions that a long read gets wrong. */
   const wrong = (mains: readonly number[]): number[] =>
     mains.filter((main) => textOf(state.readRevision(main, 0, false)) !== textOf(recordOf(main)));
-  return { state, database, flush, write, wrong };
+  return { state, database, flush, wrong };
 }
 
 /** From now on, the database returns each record with one wrong bit. */
@@ -63,20 +60,22 @@ function corrupt(database: Database): void {
 test("a long read loads each block once, and no other read fills the cache", async () => {
   const { state, database, wrong } = await open(1 << 20);
   for (const main of MAINS) expect([state.readRevision(main, 0), state.peekRevision(main, 0)]).not.toContain(undefined);
-  expect(state.cachedBlockBytes).toBe(0);
+  expect(state.blockCache.bytes).toBe(0);
   const reads = vi.spyOn(database, "getSync");
   expect([wrong(SCATTERED), wrong(SCATTERED)]).toEqual([[], []]);
   expect(reads).toHaveBeenCalledTimes(state.inventory.blocks.all.length);
 });
 
-test("stays within its size, and writes empty it", async () => {
-  const { state, write, wrong } = await open(50_000);
+test("stays within its size, and empties with time", async () => {
+  const { state, wrong } = await open(50_000);
   for (const main of SCATTERED) {
     expect(wrong([main])).toEqual([]);
-    expect(state.cachedBlockBytes).toBeLessThan(50_000 + 12_000);
+    expect(state.blockCache.bytes).toBeLessThan(50_000 + 12_000);
   }
-  await write(MAINS.map((main) => main + MAINS.length));
-  expect(state.cachedBlockBytes).toBe(0);
+  state.blockCache.age(1_000);
+  expect(state.blockCache.bytes).toBeGreaterThan(25_000);
+  for (let second = 0; second < 600; second++) state.blockCache.age(1_000);
+  expect(state.blockCache.bytes).toBe(0);
 });
 
 test("finds the values that have moved since their block was cached, and no dropped one", async () => {
@@ -98,7 +97,7 @@ test("a corrupt block is neither served nor cached", async () => {
   const { state, database, wrong } = await open(1 << 20);
   corrupt(database);
   for (const main of [2, 2]) expect(() => wrong([main])).toThrow(expect.objectContaining({ code: "STATE_CORRUPT" }));
-  expect(state.cachedBlockBytes).toBe(0);
+  expect(state.blockCache.bytes).toBe(0);
 });
 
 test("the hash finds corruption on the disk behind a cached block", async () => {
