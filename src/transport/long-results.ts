@@ -15,44 +15,50 @@ const DECODED_AT_ONCE_BYTES: number = 64 << 10;
 /** How many key-values are converted between two looks at the clock. */
 const CONVERSIONS_PER_CHECK = 32;
 
-/** For gRPC, which has no pages. It decodes only one response at a time. Otherwise they could arrive faster, and pile up in memory. */
+/** Beyond these bytes of waiting responses, a further one is decoded at once. Otherwise they could pile up in memory. */
+export const UNDECODED_BYTES_MAX: number = 64 << 20;
+
+/** For gRPC, which has no pages. It decodes one response after the other. */
 export class SlicedDecoder {
   readonly #clock: Clock;
-  #isBusy = false;
+  #last: Promise<unknown> = Promise.resolve();
+  #waitingBytes = 0;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  /** If false, decode the message at once. */
+  /** If not, the caller must decode the response at once. */
   accepts(message: Uint8Array): boolean {
-    return message.length > DECODED_AT_ONCE_BYTES && !this.#isBusy;
+    return message.length > DECODED_AT_ONCE_BYTES && this.#waitingBytes < UNDECODED_BYTES_MAX;
   }
 
-  /** Returns `result` with the converted key-values. Call it in the same step as `accepts`. */
-  async decode<R extends Result>(result: R, kvs: Iterable<KeyValue>, convert: (kv: KeyValue) => KeyValue): Promise<R> {
-    this.#isBusy = true;
-    try {
-      const converted = await convertInSlices(this.#clock, kvs, convert);
-      return withKeyValues(result, () => converted);
-    } finally {
-      this.#isBusy = false;
-    }
+  /** Returns `rest` with the key-values of its lists. Call it in the same step as `accepts`, with the message's length. */
+  decode<R extends Result>(rest: R, lists: readonly Iterable<KeyValue>[], bytes: number): Promise<R> {
+    this.#waitingBytes += bytes;
+    const decoding = this.#last.then(() => convertInSlices(this.#clock, rest, lists, (kv) => new StoredKeyValue(kv)));
+    const release = (): void => void (this.#waitingBytes -= bytes);
+    this.#last = decoding.then(release, release);
+    return decoding;
   }
 }
 
-export async function convertInSlices(
+/** Returns `rest` with the converted key-values of `lists`, which are in the order of `listsOf`. */
+export async function convertInSlices<R extends Result>(
   clock: Clock,
-  kvs: Iterable<KeyValue>,
+  rest: R,
+  lists: readonly Iterable<KeyValue>[],
   convert: (kv: KeyValue) => KeyValue,
-): Promise<KeyValue[]> {
+): Promise<R> {
   const slice = TimeSlice.of(clock);
-  const converted: KeyValue[] = [];
-  for (const kv of kvs) {
-    if (converted.length % CONVERSIONS_PER_CHECK === 0 && slice.isOver()) await slice.next();
-    converted.push(convert(kv));
+  const converted = lists.map((): KeyValue[] => []);
+  for (const [list, kvs] of converted.entries()) {
+    for (const kv of lists[list]!) {
+      if (kvs.length % CONVERSIONS_PER_CHECK === 0 && slice.isOver()) await slice.next();
+      kvs.push(convert(kv));
+    }
   }
-  return converted;
+  return withKeyValues(rest, () => converted.shift()!);
 }
 
 /** Makes the key-values that the application gets from the pages of one result. They share no bytes with the pages. */

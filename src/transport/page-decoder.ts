@@ -7,8 +7,8 @@ import { PAGE_KEYS, PageCursor } from "../protocol/pages.ts";
 import type { Response } from "../protocol/responses.ts";
 import { ReceivedPages } from "./long-results.ts";
 
-/** A response waits behind at most so many bytes of pages. One round trip moves no more than that. */
-export const PAGE_WINDOW_BYTES: number = 2 << 20;
+/** A response waits behind at most so many bytes of pages. One round trip moves no more, nor does TCP with Linux's defaults. */
+export const PAGE_WINDOW_BYTES: number = 4 << 20;
 /** A long response without pages is cut into parts of about this size. */
 const CUT_BYTES = 64 << 10;
 

@@ -201,6 +201,21 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     expect(errors).toEqual([]);
   });
 
+  test("a result of more than one window arrives in pages", async () => {
+    const url = await site();
+    const node = await openNode({ allowedOrigins: [url] });
+    const values = Array.from({ length: 300 }, (_, i) => `${i}`.padEnd(i % 50 === 0 ? 1_000_000 : 1_000, " "));
+    const client = node.client();
+    await Promise.all(values.map((value, i) => client.put(`k/${1_000 + i}`, value)));
+    const page = await open(url);
+    const got = await page.evaluate(`import("./client.mjs").then(async ({ connect }) => {
+      const client = await connect({ endpoints: "${node.clientUrl}" });
+      const { kvs } = await client.get("k/", { prefix: true });
+      return kvs.map((kv) => [parseInt(kv.text()), kv.value.length]);
+    })`);
+    expect(got).toEqual(values.map((value, i) => [i, value.length]));
+  });
+
   test("a page from a disallowed origin gets the reason", async () => {
     const node = await openNode();
     const page = await open(await site());

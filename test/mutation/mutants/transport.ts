@@ -52,7 +52,7 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
   reads(
     "undecoded-responses-pile-up",
     "any number of responses wait to be decoded in slices",
-    { in: "SlicedDecoder.accepts", find: "!this.#isBusy", replace: "true" },
+    { in: "SlicedDecoder.accepts", find: "this.#waitingBytes < UNDECODED_BYTES_MAX", replace: "true" },
     "none piles up",
     "transport/long-results",
   ),

@@ -1,17 +1,20 @@
 /** Results with many key-values do not block the application's event loop. On virtual time. */
 import { describe, expect, test } from "vitest";
-import { encodeUtf8 } from "../../../src/base/bytes.ts";
+import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
 import { NO_LEASE, type Revision, revision } from "../../../src/base/ids.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import { encodeClientHello, encodeResponse } from "../../../src/protocol/codec.ts";
+import type { Codec } from "../../../src/protocol/etcd/message.ts";
+import { CALLS } from "../../../src/protocol/etcd/messages.ts";
+import { emptied } from "../../../src/protocol/etcd/pages.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
-import { pagesIn } from "../../../src/protocol/paged-results.ts";
+import { countIn, keyValuesOf, pagesIn, withKeyValues } from "../../../src/protocol/paged-results.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import type { RangeResult, Result } from "../../../src/protocol/responses.ts";
+import type { RangeResult, Response, Result } from "../../../src/protocol/responses.ts";
 import { StoredKeyValue } from "../../../src/protocol/stored-key-value.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
 import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
-import { CONVERTED_AT_ONCE_MAX, SlicedDecoder } from "../../../src/transport/long-results.ts";
+import { CONVERTED_AT_ONCE_MAX, SlicedDecoder, UNDECODED_BYTES_MAX } from "../../../src/transport/long-results.ts";
 import { PAGE_WINDOW_BYTES, PageDecoder } from "../../../src/transport/page-decoder.ts";
 import { PortChannels, type ToListener } from "../../../src/transport/port-channel.ts";
 import { Rig, type RigOptions, responseOf, STAMP } from "../../support/client-rig.ts";
@@ -33,7 +36,7 @@ const RANGE: RangeResult = { kind: "range", revision: at, count: 9_999, more: tr
 const DELETED: Result = { kind: "deleteRange", revision: at, deleted: KVS.length, prevKvs: KVS };
 const TXN: Result = { kind: "txn", revision: at, succeeded: true, results: [RANGE, { ...RANGE, kvs: [] }, DELETED] };
 /** Five times the window. */
-const HUGE: RangeResult = { ...RANGE, kvs: Array(1_000).fill({ ...KVS[0], value: new Uint8Array(10_000).fill(7) }) };
+const HUGE: RangeResult = { ...RANGE, kvs: Array(2_000).fill({ ...KVS[0], value: new Uint8Array(10_000).fill(7) }) };
 const SHORT: RangeResult = { ...RANGE, kvs: KVS.slice(0, 1) };
 const timeoutMs = 60_000;
 
@@ -91,7 +94,7 @@ describe("over a WebSocket", () => {
       reads += 1;
       return responseOf(HUGE);
     };
-    const { rig, channel } = await open({ rejectBacklogBytes: 4 << 20, handle });
+    const { rig, channel } = await open({ rejectBacklogBytes: 2 * PAGE_WINDOW_BYTES, handle });
     const finished: number[] = [];
     const loop = async (name: number): Promise<void> => {
       for (let i = 0; i < 2; i++) await channel.call(GET, { timeoutMs }).then(() => finished.push(name));
@@ -184,13 +187,32 @@ describe("the decoder of a connection", () => {
   });
 });
 
-test("over gRPC, a long response that arrives meanwhile is decoded at once, so that none piles up", async () => {
-  const world = new SimulatedWorld({ seed: 1 });
-  const [decoder, message] = [new SlicedDecoder(slow(world.clock)), new Uint8Array(1 << 20)];
-  const decoding = decoder.decode(RANGE, KVS, (kv) => kv);
-  expect(decoder.accepts(message)).toBe(false);
-  expect((await world.settle(decoding)).kvs).toHaveLength(KVS.length);
-  expect(decoder.accepts(message)).toBe(true);
+describe("over gRPC", () => {
+  const NESTED: Result = { ...TXN, results: [{ kind: "put", revision: at, prevKv: KVS[1] }, TXN, RANGE] } as Result;
+
+  test.each([RANGE, DELETED, TXN, NESTED])("a long $kind is decoded in slices", async (result) => {
+    const world = new SimulatedWorld({ seed: 1 });
+    const codec = CALLS[result.kind as "txn"].response as Codec<Response>;
+    const [message, lists] = [codec.encode(responseOf(result)), []];
+    const rest = codec.decode(concatBytes(emptied(message, result.kind, lists))).result;
+    expect(countIn(rest)).toBe(0);
+    const decoding = new SlicedDecoder(slow(world.clock)).decode(rest, lists, message.length);
+    const [got, wanted] = [await world.settle(decoding), codec.decode(message).result];
+    const stored = withKeyValues(wanted, (list) => keyValuesOf(list).map((kv) => new StoredKeyValue(kv)));
+    expect(shown(got) === shown(stored)).toBe(true);
+  });
+
+  test("beyond a limit, a long response is decoded at once, so that none piles up", async () => {
+    const world = new SimulatedWorld({ seed: 1 });
+    const [decoder, message] = [new SlicedDecoder(slow(world.clock)), new Uint8Array(1 << 20)];
+    const decoding = [true, false].map((acceptsMore) => {
+      const one = decoder.decode(RANGE, [KVS], UNDECODED_BYTES_MAX / 2);
+      expect(decoder.accepts(message)).toBe(acceptsMore);
+      return one;
+    });
+    for (const { kvs } of await world.settle(Promise.all(decoding))) expect(kvs).toHaveLength(KVS.length);
+    expect(decoder.accepts(message)).toBe(true);
+  });
 });
 
 describe("from a member's thread", () => {
