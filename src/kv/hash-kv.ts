@@ -4,6 +4,7 @@ import { BitColumn } from "../base/column.ts";
 import { crc32c } from "../base/crc32c.ts";
 import { StoreError } from "../base/errors.ts";
 import { revision } from "../base/ids.ts";
+import { varintOf, writeField } from "../base/varint.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { HashKvResult } from "../protocol/responses.ts";
 import { RecordList } from "./record-list.ts";
@@ -142,32 +143,18 @@ export function writeRecordKey(to: Uint8Array, start: number, main: number, sub:
 export function writeKeyValue(to: Uint8Array, start: number, kv: KeyValue): number {
   let at = writeBytes(to, start, 0x0a, kv.key);
   if (kv.version === 0) return at;
-  at = writeNumber(to, at, 0x10, kv.createRevision);
-  at = writeNumber(to, at, 0x18, kv.modRevision);
-  at = writeNumber(to, at, 0x20, kv.version);
+  at = writeField(to, at, 0x10, kv.createRevision);
+  at = writeField(to, at, 0x18, kv.modRevision);
+  at = writeField(to, at, 0x20, kv.version);
   at = writeBytes(to, at, 0x2a, kv.value);
   if (kv.lease === 0n) return at;
   to[at++] = 0x30;
-  // A negative int64 takes ten bytes.
-  let rest = BigInt.asUintN(64, kv.lease);
-  for (; rest >= 0x80n; rest >>= 7n) to[at++] = Number(rest & 0x7fn) | 0x80;
-  to[at++] = Number(rest);
+  for (const byte of varintOf(kv.lease)) to[at++] = byte;
   return at;
 }
 
 function writeBytes(to: Uint8Array, start: number, tag: number, bytes: Uint8Array): number {
-  const at = writeNumber(to, start, tag, bytes.length);
+  const at = writeField(to, start, tag, bytes.length);
   to.set(bytes, at);
   return at + bytes.length;
-}
-
-/** Protobuf omits a field that is 0 or empty. */
-function writeNumber(to: Uint8Array, start: number, tag: number, value: number): number {
-  if (value === 0) return start;
-  let at = start;
-  let rest = value;
-  to[at++] = tag;
-  for (; rest >= 0x80; rest = Math.floor(rest / 0x80)) to[at++] = (rest & 0x7f) | 0x80;
-  to[at++] = rest;
-  return at;
 }

@@ -110,16 +110,21 @@ export function countIn(result: Result): number {
   return writtenIn(result)?.count ?? keyValuesOf(result).length;
 }
 
+/** Their sizes. A channel asks several times, and a pass over 100,000 objects takes milliseconds. */
+const longLists = /* @__PURE__ */ new WeakMap<readonly KeyValue[], number>();
+const addSize = (sum: number, { key, value }: KeyValue): number =>
+  sum + KEY_VALUE_BYTES_MAX + key.length + value.length;
+
 /** An upper bound on their encoded size. Each key-value that is an object counts `objectBytes` more. */
 export function bytesIn(result: Result, objectBytes: number = 0): number {
   if (result.kind === "txn") return result.results.reduce((sum, op) => sum + bytesIn(op, objectBytes), 0);
   if (result.kind !== "range" && result.kind !== "deleteRange") return 0;
   const written = writtenIn(result);
   if (written !== undefined) return written.bytes;
-  let bytes = 0;
-  for (const { key, value } of keyValuesOf(result))
-    bytes += objectBytes + KEY_VALUE_BYTES_MAX + key.length + value.length;
-  return bytes;
+  const kvs = keyValuesOf(result);
+  const bytes = longLists.get(kvs) ?? kvs.reduce(addSize, 0);
+  if (kvs.length > PAGE_KEYS) longLists.set(kvs, bytes);
+  return bytes + objectBytes * kvs.length;
 }
 
 /** Whether a channel should pass the result on page by page. At once, it would block the event loop, and delay other calls. */

@@ -12,9 +12,6 @@ import { StoredKeyValue } from "../protocol/stored-key-value.ts";
 export const CONVERTED_AT_ONCE_MAX = 1_024;
 /** A longer response may have too many key-values to decode them at once. */
 const DECODED_AT_ONCE_BYTES: number = 64 << 10;
-/** How many key-values are converted between two looks at the clock. */
-const CONVERSIONS_PER_CHECK = 32;
-
 /** Beyond these bytes of waiting responses, a further one is decoded at once. Otherwise they could pile up in memory. */
 export const UNDECODED_BYTES_MAX: number = 64 << 20;
 
@@ -33,32 +30,20 @@ export class SlicedDecoder {
     return message.length > DECODED_AT_ONCE_BYTES && this.#waitingBytes < UNDECODED_BYTES_MAX;
   }
 
-  /** Returns `rest` with the key-values of its lists. Call it in the same step as `accepts`, with the message's length. */
-  decode<R extends Result>(rest: R, lists: readonly Iterable<KeyValue>[], bytes: number): Promise<R> {
+  /** Call it in the same step as `accepts`, with the message's length. */
+  decode<R>(steps: Iterator<undefined, R, undefined>, bytes: number): Promise<R> {
     this.#waitingBytes += bytes;
-    const decoding = this.#last.then(() => convertInSlices(this.#clock, rest, lists, (kv) => new StoredKeyValue(kv)));
+    const decoding = this.#last.then(async () => {
+      for (const slice = TimeSlice.of(this.#clock); ;) {
+        if (slice.isOver()) await slice.next();
+        const step = steps.next();
+        if (step.done === true) return step.value;
+      }
+    });
     const release = (): void => void (this.#waitingBytes -= bytes);
     this.#last = decoding.then(release, release);
     return decoding;
   }
-}
-
-/** Returns `rest` with the converted key-values of `lists`, which are in the order of `listsOf`. */
-export async function convertInSlices<R extends Result>(
-  clock: Clock,
-  rest: R,
-  lists: readonly Iterable<KeyValue>[],
-  convert: (kv: KeyValue) => KeyValue,
-): Promise<R> {
-  const slice = TimeSlice.of(clock);
-  const converted = lists.map((): KeyValue[] => []);
-  for (const [list, kvs] of converted.entries()) {
-    for (const kv of lists[list]!) {
-      if (kvs.length % CONVERSIONS_PER_CHECK === 0 && slice.isOver()) await slice.next();
-      kvs.push(convert(kv));
-    }
-  }
-  return withKeyValues(rest, () => converted.shift()!);
 }
 
 /** Makes the key-values that the application gets from the pages of one result. They share no bytes with the pages. */

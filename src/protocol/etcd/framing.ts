@@ -39,6 +39,7 @@ const MIN_CHUNKS_TO_JOIN = 1_024;
 export class PartialMessage {
   readonly #account: BufferAccount | undefined;
   #chunks: Uint8Array[] = [];
+  #reserved: Uint8Array = EMPTY;
   length: number = 0;
 
   constructor(account?: BufferAccount) {
@@ -48,11 +49,23 @@ export class PartialMessage {
   /** Keeps a copy. Joins the earlier chunks if their overhead exceeds their bytes. */
   push(chunk: Uint8Array): void {
     const { length } = this.#chunks;
+    if (this.length + chunk.length <= this.#reserved.length) {
+      this.#reserved.set(chunk, this.length);
+      this.#chunks = [this.#reserved.subarray(0, (this.length += chunk.length))];
+      return;
+    }
     if (length > MIN_CHUNKS_TO_JOIN && length * CHUNK_OVERHEAD > this.length) this.join();
     // Not `copyBytes`: each chunk could keep a whole slab in memory.
     this.#chunks.push(new Uint8Array(chunk));
     this.length += chunk.length;
     this.#account?.buffer(chunk.length + CHUNK_OVERHEAD);
+  }
+
+  /** Up to this length, further chunks go straight to their place. No account is charged for that. */
+  reserve(length: number): void {
+    if (length <= this.#reserved.length) return;
+    this.#reserved = new Uint8Array(length);
+    this.#reserved.set(this.join());
   }
 
   /** All bytes so far, in one array. */
@@ -68,6 +81,7 @@ export class PartialMessage {
     if (this.#chunks.length === 0) return;
     this.#account?.buffer(-this.length - this.#chunks.length * CHUNK_OVERHEAD);
     this.#chunks = [];
+    this.#reserved = EMPTY;
     this.length = 0;
   }
 
@@ -102,6 +116,11 @@ export class MessageDeframer {
 
   drop(): void {
     this.#incoming.drop();
+  }
+
+  /** For a client: allocates the incomplete message now, because joining many megabytes would block the event loop. */
+  reserve(): void {
+    if (this.bufferedBytes >= FRAME_PREFIX_BYTES) this.#incoming.reserve(this.#lengthAt(this.#incoming.front, 0));
   }
 
   /** Calls `onMessage` with a copy of each complete message. Throws `GrpcError` if one is compressed or too long. */

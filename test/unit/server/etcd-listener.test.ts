@@ -117,6 +117,18 @@ describe("framing", () => {
     }
   });
 
+  test("reassembles the same messages if it reserves their memory", () => {
+    const stream = Uint8Array.of(...frame("the first"), ...frame(""), ...frame("the third"));
+    for (let size = 1; size <= stream.length; size++) {
+      const [messages, found] = [new MessageDeframer(100), [] as Uint8Array[]];
+      for (let at = 0; at < stream.length; at += size) {
+        messages.push(stream.slice(at, at + size), (message) => found.push(message));
+        messages.reserve();
+      }
+      expect(found.map((message) => new TextDecoder().decode(message))).toEqual(["the first", "", "the third"]);
+    }
+  });
+
   test("rejects compressed messages, and oversized ones before they arrive", () => {
     const rejection = (front: readonly number[]): unknown => {
       try {

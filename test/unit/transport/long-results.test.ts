@@ -1,14 +1,14 @@
 /** Results with many key-values do not block the application's event loop. On virtual time. */
 import { describe, expect, test } from "vitest";
-import { concatBytes, encodeUtf8 } from "../../../src/base/bytes.ts";
+import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { NO_LEASE, type Revision, revision } from "../../../src/base/ids.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
 import { encodeClientHello, encodeResponse } from "../../../src/protocol/codec.ts";
 import type { Codec } from "../../../src/protocol/etcd/message.ts";
 import { CALLS } from "../../../src/protocol/etcd/messages.ts";
-import { emptied } from "../../../src/protocol/etcd/pages.ts";
+import { decodeInSteps } from "../../../src/protocol/etcd/pages.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
-import { countIn, keyValuesOf, pagesIn, withKeyValues } from "../../../src/protocol/paged-results.ts";
+import { keyValuesOf, pagesIn, withKeyValues } from "../../../src/protocol/paged-results.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../../src/protocol/responses.ts";
 import { StoredKeyValue } from "../../../src/protocol/stored-key-value.ts";
@@ -193,11 +193,11 @@ describe("over gRPC", () => {
   test.each([RANGE, DELETED, TXN, NESTED])("a long $kind is decoded in slices", async (result) => {
     const world = new SimulatedWorld({ seed: 1 });
     const codec = CALLS[result.kind as "txn"].response as Codec<Response>;
-    const [message, lists] = [codec.encode(responseOf(result)), []];
-    const rest = codec.decode(concatBytes(emptied(message, result.kind, lists))).result;
-    expect(countIn(rest)).toBe(0);
-    const decoding = new SlicedDecoder(slow(world.clock)).decode(rest, lists, message.length);
-    const [got, wanted] = [await world.settle(decoding), codec.decode(message).result];
+    const message = codec.encode(responseOf(result));
+    expect([...decodeInSteps(codec, message, result.kind)].length).toBeGreaterThan(10);
+    const steps = decodeInSteps(codec, message, result.kind);
+    const decoding = new SlicedDecoder(slow(world.clock)).decode(steps, message.length);
+    const [got, wanted] = [(await world.settle(decoding)).result, codec.decode(message).result];
     const stored = withKeyValues(wanted, (list) => keyValuesOf(list).map((kv) => new StoredKeyValue(kv)));
     expect(shown(got) === shown(stored)).toBe(true);
   });
@@ -206,11 +206,11 @@ describe("over gRPC", () => {
     const world = new SimulatedWorld({ seed: 1 });
     const [decoder, message] = [new SlicedDecoder(slow(world.clock)), new Uint8Array(1 << 20)];
     const decoding = [true, false].map((acceptsMore) => {
-      const one = decoder.decode(RANGE, [KVS], UNDECODED_BYTES_MAX / 2);
+      const one = decoder.decode([undefined].values(), UNDECODED_BYTES_MAX / 2);
       expect(decoder.accepts(message)).toBe(acceptsMore);
       return one;
     });
-    for (const { kvs } of await world.settle(Promise.all(decoding))) expect(kvs).toHaveLength(KVS.length);
+    await world.settle(Promise.all(decoding));
     expect(decoder.accepts(message)).toBe(true);
   });
 });
