@@ -124,6 +124,23 @@ describe("over a WebSocket", () => {
     expect((await rig.settle(responding!)).result).toHaveProperty("prevKvs.length", HUGE.kvs.length);
   });
 
+  test.each([
+    [DELETE, "unknown"],
+    [GET, "rejected"],
+  ] as const)(
+    "a connection that breaks between two pages gives no part of the result (%#)",
+    async (request, outcome) => {
+      const { rig, call, pageBytes } = await open();
+      const [responding] = await call(request, [
+        request === GET ? HUGE : ({ ...DELETED, prevKvs: HUGE.kvs } as Result),
+      ]);
+      // By then, the client has returned credit for some pages.
+      await rig.until(() => pageBytes() > 1.5 * PAGE_WINDOW_BYTES);
+      rig.world.network.crash("server");
+      expect(await rig.settle(failure(responding!))).toMatchObject({ code: "CONNECTION_LOST", outcome });
+    },
+  );
+
   test("the pages count against `maxReceiveBytes`, and fail only their call", async () => {
     const rig = await Rig.open({ handle: async () => responseOf(HUGE) });
     const channel = await rig.channel({ maxReceiveBytes: 1 << 20 });
