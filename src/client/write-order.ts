@@ -119,7 +119,10 @@ export class WriteOrder {
   #endAttempt(write: OrderedWrite): void {
     const { inFlight } = write;
     write.inFlight = undefined;
-    if (inFlight !== undefined && --inFlight.count === 0) this.#wakeFirst();
+    if (inFlight === undefined || --inFlight.count > 0) return;
+    // The channel to an embedded member would keep its whole index alive, also after a recovery has replaced it.
+    if (inFlight === this.#inFlight) this.#inFlight = undefined;
+    this.#wakeFirst();
   }
 
   #wakeFirst(): void {
