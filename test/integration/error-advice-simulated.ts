@@ -58,6 +58,8 @@ export class Stage {
   async begin(): Promise<void> {
     for (const name of this.cluster.names) this.cluster.start(name);
     expect(await this.cluster.ready()).toBe(true);
+    // Members hold their first requests until a leader has deleted the expired keys.
+    await this.world.runFor(100);
   }
 
   end(): void {
