@@ -14,6 +14,7 @@ import { revision } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
 import { decodeError, decodeResult, encodeError, encodeResult } from "../protocol/codec.ts";
+import { countIn } from "../protocol/paged-results.ts";
 import type { Result } from "../protocol/responses.ts";
 import type { Envelope } from "./command.ts";
 import {
@@ -411,7 +412,7 @@ function operationOf(
     // All members must cache the same result. If this member has truncated the result, `prevKv` may be missing only
     // here. The other members then do not cache the result, because it is too large.
     form = RESULT_FORM.put;
-  } else if (!isTruncated && resultSize(outcome.result) <= RESULT_BYTES_MAX) {
+  } else if (!isTruncated && isCacheable(outcome.result)) {
     form = RESULT_FORM.result;
     // A copy, because the encoder reuses its buffer.
     bytes = new Uint8Array(encodeResult(outcome.result));
@@ -427,6 +428,11 @@ function operationOf(
     older: undefined,
     newer: undefined,
   };
+}
+
+/** Each key-value takes at least a byte. To measure 100,000 of them would block the event loop. */
+function isCacheable(result: Result): boolean {
+  return countIn(result) <= RESULT_BYTES_MAX && resultSize(result) <= RESULT_BYTES_MAX;
 }
 
 /** Whether the result is that of a put, and has nothing but the revision. */
