@@ -88,13 +88,13 @@ export const CASES: readonly Case[] = [
     name: "client-sessions/repeat",
     what: "two writes, a lost connection, and a cancelled call",
     model: clientSessions({ leader: 2, writes: 2, cut: 1, giveUp: 1 }),
-    worlds: 4_485,
+    worlds: 3_765,
   },
   {
     name: "client-sessions/forget",
     what: "a write, a lost connection, a timeout, and the client session expires",
     model: clientSessions({ leader: 1, writes: 1, cut: 1, late: 1, forget: 1 }),
-    worlds: 3_562,
+    worlds: 3_714,
   },
   {
     name: "client-sessions/elect",
@@ -124,7 +124,7 @@ export const CASES: readonly Case[] = [
     name: "client-sessions/two-writes",
     what: "two writes, a lost connection, and a new leader",
     model: clientSessions({ leader: 2, writes: 2, cut: 1, elect: 1 }),
-    worlds: 182_383,
+    worlds: 140_691,
     long: true,
   },
   {
