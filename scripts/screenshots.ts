@@ -6,7 +6,7 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { chromium } from "playwright-core";
-import { acquireLock, connect, Election, Node, putEphemeral, Session } from "../src/index.ts";
+import { acquireLock, connect, Election, JobError, Node, putEphemeral, Queue, Session } from "../src/index.ts";
 import { freeBlock } from "../src/platform/node/ports.ts";
 
 const FOLDER = "docs/operations/web-ui";
@@ -43,6 +43,23 @@ void acquireLock(client, "jobs/nightly-report");
 for (const name of ["worker-7, zone b", "worker-2, zone a", "worker-4, zone c"]) {
   void new Election(await Session.open(client, { ttl: 15 }), "scheduler").campaign(name);
 }
+const mails = new Queue<{ readonly to: string; readonly invoice: number }>(client, "queues/mail");
+const REJECTIONS: Readonly<Record<string, string>> = {
+  "ada@example.org": "552 the mailbox is full",
+  "bob@example.org": "550 no such user",
+  "cleo@example.org": "552 the message is too large",
+};
+for (const [i, to] of Object.keys(REJECTIONS).entries())
+  await mails.add({ to, invoice: 4_711 + i }, { id: `invoice-${4_711 + i}`, group: to.split("@")[0] });
+for (let i = 0; i < 3; i++) {
+  void mails.work(async ({ data }) => {
+    if (data.to in REJECTIONS) throw new JobError(REJECTIONS[data.to]!, { retry: false });
+    await delay(1_000);
+  });
+}
+while ((await mails.counts()).failed < 3) await delay(100);
+for (let i = 0; i < 2_500; i++)
+  await mails.add({ to: `user-${i}@example.org`, invoice: i }, { delayMs: i < 40 ? 3_600_000 : 0 });
 async function work(): Promise<never> {
   for (let i = 0; ; i++) {
     await client.put(`sensors/${i % 40}`, String(i));
@@ -78,6 +95,7 @@ for (const [part, sign, colorScheme] of [
   ["keys/shop/config/checkout", "Show secrets", "dark"],
   ["locks", "scheduler", "light"],
   ["changes?find=jobs/", "jobs/7", "dark"],
+  ["queues/queues/mail", "invoice-4711", "light"],
 ] as const) {
   const page = await browser.newPage({
     colorScheme,

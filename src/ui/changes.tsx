@@ -1,18 +1,16 @@
-/** The "Changes" view: a live feed of the latest changes, or the history since a given time. */
+/** The "Changes" view: a live feed of the latest changes, or the history since a time or up to a revision. */
 import { useEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { WatchEvent } from "../client/watch.ts";
-import { useQueryParam } from "./location.ts";
+import { linkTo, useQueryParam } from "./location.ts";
+import { latestChanges, readChanges } from "./past-changes.ts";
 import { ownRevisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
-import { ErrorBanner, retryUntilDone, useQuery, useSession } from "./session.tsx";
-import { displayValue, formatCount, keyName, pluralize, timeOfDay, toAddress, truncate } from "./text.ts";
+import { ErrorBanner, retryUntilDone, useQuery, useSession, useUnmounted } from "./session.tsx";
+import { displayValue, formatCount, keyName, MASK, pluralize, timeOfDay, toAddress, truncate } from "./text.ts";
 
 const MAX_ROWS = 100;
-/** How many revisions the view looks back at first. If it finds fewer than `MIN_ROWS` changes, it looks further. */
-const LOOKBACK_REVISIONS = [100, 10_000];
-const MIN_ROWS = 10;
 /** The timeout for loading earlier changes, because one revision may have changed a million keys. */
 const HISTORY_TIMEOUT_MS = 5_000;
 /** The limit for new rows per animation frame. More would slow down the web UI. */
@@ -29,10 +27,12 @@ interface ChangeRow extends WatchEvent {
 
 export function Changes() {
   const [prefix, setPrefix] = useQueryParam("find");
-  const [at, setAt] = useQueryParam("at");
+  const [at] = useQueryParam("at");
+  const until = Number(useQueryParam("until")[0]) || undefined;
   const { revisions, error } = useRevisions();
   const { samples = [], isStale = false } = revisions ?? {};
   const first = Number(at) || undefined;
+  const go = (to?: number): void => location.replace(linkTo("changes", { find: prefix, at: to?.toString() }));
   return (
     <>
       <h1 class="visually-hidden">Changes</h1>
@@ -41,67 +41,56 @@ export function Changes() {
           class="mono"
           placeholder="Key prefix …"
           aria-label="Key prefix"
-          defaultValue={prefix}
-          onChange={({ currentTarget }) => setPrefix(currentTarget.value)}
+          value={prefix}
+          onInput={({ currentTarget }) => setPrefix(currentTarget.value)}
         />
         <TimeField
           text="since"
           revisions={revisions}
           chosen={first && first - 1}
-          choose={(to) => setAt(to === undefined ? "" : String(to + 1))}
+          choose={(to) => go(to === undefined ? undefined : to + 1)}
         />
-        {first !== undefined && (
-          <button type="button" onClick={() => setAt("")}>
+        {(first ?? until) !== undefined && (
+          <button type="button" onClick={() => go()}>
             Back to now
           </button>
         )}
       </div>
       <ErrorBanner error={error} />
       {isStale && <StaleBanner />}
-      {first === undefined ? (
-        <LiveChanges key={prefix} prefix={prefix} samples={samples} />
+      {first !== undefined ? (
+        <LaterChanges key={`${first} ${prefix}`} prefix={prefix} first={first} samples={samples} go={go} />
+      ) : until !== undefined ? (
+        <OlderChanges key={`${until} ${prefix}`} prefix={prefix} last={until} samples={samples} />
       ) : (
-        <PastChanges
-          key={`${first} ${prefix}`}
-          prefix={prefix}
-          first={first}
-          samples={samples}
-          go={(to) => setAt(String(to))}
-        />
+        <LiveChanges key={prefix} prefix={prefix} samples={samples} isStale={isStale} />
       )}
     </>
   );
 }
 
-/** Reads the changes from a revision until now, or until a later revision follows the first `maxEvents` changes. */
-async function read(client: Client, prefix: string, startRevision: number, signal: AbortSignal, maxEvents = Infinity) {
-  // Even without a quorum, the member still has the history.
-  const watch = client.watch(prefix, { ...WATCH, startRevision, requireLeader: false, signal });
-  const { revision } = await watch.opened();
-  watch.requestProgress();
-  let events: readonly WatchEvent[] = [];
-  for await (const batch of watch) {
-    events = [...events, ...batch.events];
-    const hasLater = events.length > maxEvents && events.at(-1)!.kv.modRevision > events[maxEvents - 1]!.kv.modRevision;
-    if (hasLater || batch.revision >= revision) break;
-  }
-  return events;
-}
-
-interface PastChangesProps {
+interface ListProps {
   readonly prefix: string;
-  readonly first: number;
   readonly samples: readonly RevisionSample[];
-  readonly go: (to: number) => void;
 }
 
-function PastChanges({ prefix, first, samples, go }: PastChangesProps) {
-  const load = (client: Client, signal: AbortSignal) => read(client, prefix, first, signal, MAX_ROWS);
-  const { response, error } = useQuery(load, Infinity, prefix, first);
-  const events = response ?? [];
+/** How many changes of the last revision in the list do not fit. */
+function leftOfLast(events: readonly WatchEvent[]): number {
+  return events.slice(MAX_ROWS).filter(({ kv }) => kv.modRevision === events[MAX_ROWS - 1]!.kv.modRevision).length;
+}
+
+const LeftOfLast = ({ count }: { readonly count: number }) =>
+  count > 0 ? <p class="muted">The last revision also changed {pluralize(count, "more key")}.</p> : null;
+
+function LaterChanges({ prefix, first, samples, go }: ListProps & { first: number; go: (to: number) => void }) {
+  const [refreshes, setRefreshes] = useState(0);
+  const load = async (client: Client, signal: AbortSignal) => ({
+    ...(await readChanges(client, prefix, { ...WATCH, first, maxEvents: MAX_ROWS, signal })),
+    time: timeOfDay(Date.now()),
+  });
+  const { response, error } = useQuery(load, Infinity, refreshes);
+  const events = response?.events ?? [];
   const last = events[MAX_ROWS - 1]?.kv.modRevision;
-  /** How many keys of the last revision are not shown. */
-  const left = events.slice(MAX_ROWS).filter(({ kv }) => kv.modRevision === last).length;
   return (
     <>
       <p>
@@ -109,24 +98,82 @@ function PastChanges({ prefix, first, samples, go }: PastChangesProps) {
       </p>
       <ErrorBanner error={error} />
       <Rows rows={events.slice(0, MAX_ROWS)} samples={samples} />
-      {response?.length === 0 && <p class="muted empty">No changes since then.</p>}
-      {left > 0 && <p class="muted">The last revision also changed {pluralize(left, "more key")}.</p>}
-      {last !== undefined && events.at(-1)!.kv.modRevision > last && (
-        <button type="button" onClick={() => go(last + 1)}>
-          Show later changes
-        </button>
+      {response?.events.length === 0 && <p class="muted empty">No changes since then.</p>}
+      <LeftOfLast count={leftOfLast(events)} />
+      {last !== undefined && events.at(-1)!.kv.modRevision > last ? (
+        <p class="muted">
+          The list ends at revision {formatCount(last)}.{" "}
+          <button type="button" onClick={() => go(last + 1)}>
+            Show later changes
+          </button>
+        </p>
+      ) : (
+        response !== undefined && (
+          <p class="muted">
+            The list ends at revision {formatCount(response.revision)}, the newest at {response.time}.{" "}
+            <button type="button" onClick={() => setRefreshes(refreshes + 1)}>
+              Refresh
+            </button>
+          </p>
+        )
       )}
     </>
   );
 }
 
-function LiveChanges({ prefix, samples }: Pick<PastChangesProps, "prefix" | "samples">) {
-  const { client, isEtcd, disconnectedAt } = useSession();
+/** Where a list with the newest change first ends. */
+interface ListEnd {
+  /** The list lacks changes up to this revision. */
+  readonly until: number;
+  /** The oldest revision that the store has. */
+  readonly first: number;
+}
+
+function OlderLink({ prefix, until, first }: ListEnd & { readonly prefix: string }) {
+  // Revision 1 is the empty store.
+  if (until < Math.max(first, 2))
+    return <p class="muted">{first > 1 ? "Older changes were compacted." : "There are no older changes."}</p>;
+  return (
+    <p class="muted">
+      Changes up to revision {formatCount(until)} are left out.{" "}
+      <a href={linkTo("changes", { find: prefix, until: String(until) })}>Show older changes</a>
+    </p>
+  );
+}
+
+function OlderChanges({ prefix, last, samples }: ListProps & { readonly last: number }) {
+  const { isEtcd } = useSession();
+  const { response, error } = useQuery(async (client, signal) => {
+    const { first } = await ownRevisions(client, isEtcd, signal);
+    let found = { events: [] as readonly WatchEvent[], from: last + 1 };
+    for await (found of latestChanges(client, prefix, { first, last, count: MAX_ROWS, signal }));
+    const { events, from } = found;
+    return { events, first, until: (events.length > MAX_ROWS ? events[MAX_ROWS - 1]!.kv.modRevision : from) - 1 };
+  }, Infinity);
+  const events = response?.events ?? [];
+  return (
+    <>
+      <p>
+        <b>Changes up to revision {formatCount(last)}</b>, newest first.
+      </p>
+      <ErrorBanner error={error} />
+      <Rows rows={events.slice(0, MAX_ROWS)} samples={samples} />
+      <LeftOfLast count={leftOfLast(events)} />
+      {response !== undefined && <OlderLink prefix={prefix} until={response.until} first={response.first} />}
+    </>
+  );
+}
+
+function LiveChanges({ prefix, samples, isStale }: ListProps & { readonly isStale: boolean }) {
+  const { client, isEtcd, disconnectedAt, isOutdated } = useSession();
+  /** `undefined` while the earlier changes are loading. */
+  const [end, setEnd] = useState<ListEnd>();
+  const closed = useUnmounted();
   const [rows, setRows] = useState<readonly ChangeRow[]>([]);
   const [dropped, setDropped] = useState(0);
   /** The number of changes since the view was opened, and when that was. */
   const [count, setCount] = useState(0);
-  const [since] = useState(() => timeOfDay(Date.now()));
+  const [since, setSince] = useState(() => timeOfDay(Date.now()));
   const [isPaused, setPaused] = useState(false);
   /** A member has accepted the watch, so no change from now on is missed. */
   const [isOpen, setOpen] = useState(false);
@@ -160,20 +207,33 @@ function LiveChanges({ prefix, samples }: Pick<PastChangesProps, "prefix" | "sam
       left = 0;
     };
     const showPast = async (first: number, last: number): Promise<void> => {
-      const signal = AbortSignal.timeout(HISTORY_TIMEOUT_MS);
-      for (const back of LOOKBACK_REVISIONS) {
-        const all = await read(client, prefix, Math.max(first, last + 1 - back), signal);
-        const past = all.filter(({ kv }) => kv.modRevision <= last).reverse();
-        setRows((rows) => [...rows.filter(({ kv }) => kv.modRevision > last), ...past].slice(0, MAX_ROWS));
-        if (past.length >= MIN_ROWS) return;
+      const signal = AbortSignal.any([closed, AbortSignal.timeout(HISTORY_TIMEOUT_MS)]);
+      let until = last;
+      try {
+        for await (const { events, from } of latestChanges(client, prefix, { first, last, count: MAX_ROWS, signal })) {
+          setRows((rows) =>
+            rows
+              .filter(({ kv }) => kv.modRevision > last)
+              .concat(events)
+              .slice(0, MAX_ROWS),
+          );
+          until = from - 1;
+        }
+      } catch {
+        // The link below the list tries again without this timeout, and shows the error.
       }
+      setEnd({ until, first });
     };
     const follow = async (): Promise<void> => {
       if (from.current === undefined) {
         const { first, last } = await ownRevisions(client, isEtcd, unmounted.signal);
         from.current = last + 1;
         setRows([]);
-        showPast(first, last).catch(() => {});
+        setEnd(undefined);
+        setCount(0);
+        setDropped(0);
+        setSince(timeOfDay(Date.now()));
+        void showPast(first, last);
       }
       const watch = client.watch(prefix, { ...WATCH, startRevision: from.current, signal: unmounted.signal });
       opened = (await watch.opened()).revision;
@@ -182,9 +242,8 @@ function LiveChanges({ prefix, samples }: Pick<PastChangesProps, "prefix" | "sam
       for await (const { events, revision } of watch) {
         from.current = revision + 1;
         waiting = [...waiting, ...events];
-        setCount((before) => before + events.filter(({ kv }) => kv.modRevision > opened).length);
-        const missed = waiting.splice(0, waiting.length - MAX_ROWS);
-        left += missed.filter(({ kv }) => kv.modRevision > opened).length;
+        setCount((before) => before + events.length);
+        left += waiting.splice(0, waiting.length - MAX_ROWS).length;
         if (!isDrawing) requestAnimationFrame(draw);
         isDrawing = true;
       }
@@ -192,6 +251,7 @@ function LiveChanges({ prefix, samples }: Pick<PastChangesProps, "prefix" | "sam
     const onError = (reason: Error): void => {
       // Changes that the view has missed were compacted.
       if (StoreError.is(reason, "COMPACTED")) from.current = undefined;
+      setOpen(false);
       setError(reason);
     };
     void retryUntilDone(follow, unmounted.signal, onError);
@@ -208,20 +268,26 @@ function LiveChanges({ prefix, samples }: Pick<PastChangesProps, "prefix" | "sam
           {isPaused ? "Resume" : "Pause"}
         </button>{" "}
         <span class="muted">
-          {isPaused ? "paused" : isOpen ? "live" : "connecting …"}
+          {isPaused ? "paused" : isOutdated || isStale ? "stale" : isOpen ? "live" : "connecting …"}
           {dropped > 0 && `, ${pluralize(dropped, "change")} skipped (too fast to show)`}
         </span>{" "}
         {isOpen && (
           <span class="muted">
-            ({pluralize(count, "change")} since {since})
+            ({pluralize(count, "new change")} since {since})
           </span>
         )}
       </p>
       <ErrorBanner error={error} />
       <Rows rows={rows} samples={samples} />
-      {rows.length === MAX_ROWS && <p class="muted">This view keeps the last {MAX_ROWS} changes.</p>}
       {rows.length === 0 && isOpen && (
         <p class="muted empty">Changes appear here as they happen. To see older ones, choose a time.</p>
+      )}
+      {rows.length === MAX_ROWS && <p class="muted">This view keeps the last {MAX_ROWS} changes.</p>}
+      {end !== undefined ? (
+        // A full list may have only a part of its last revision.
+        <OlderLink prefix={prefix} first={end.first} until={rows[MAX_ROWS - 1]?.kv.modRevision ?? end.until} />
+      ) : (
+        isOpen && <p class="muted">Loading earlier changes …</p>
       )}
     </>
   );
@@ -256,7 +322,7 @@ function Rows({ rows, samples }: { readonly rows: readonly ChangeRow[]; readonly
             </td>
             <td class="wide mono">
               <span class="truncate">
-                {type === "delete" ? "" : isMasked ? "••••••••" : truncate(displayValue(kv.key, kv.value).text)}
+                {type === "delete" ? "" : isMasked ? MASK : truncate(displayValue(kv.key, kv.value).text)}
               </span>
             </td>
           </tr>

@@ -9,6 +9,7 @@ import type { MemberStats } from "../health/stats.ts";
 import { displayUrlOf } from "../transport/member-addresses.ts";
 import { Autopilot } from "./autopilot.tsx";
 import { chartData, latencyMs, type Metric, pathOf } from "./chart-data.ts";
+import { userFlags } from "./get-command.ts";
 import { HealthIssues, sentence } from "./health-issues.tsx";
 import { useQueryParam } from "./location.ts";
 import { Prose } from "./prose.tsx";
@@ -36,7 +37,7 @@ function endpointsOf(members: ClusterStats): readonly string[] {
 }
 
 export function Cluster() {
-  const { isEtcd, disconnectedAt } = useSession();
+  const { isEtcd, isOutdated, user } = useSession();
   const responses = useRef<readonly ClusterStats[]>([]);
   const { response, error } = useQuery(async (client, signal) => {
     const { members } = await client.stats({ signal, timeoutMs: REFRESH_MS });
@@ -52,10 +53,10 @@ export function Cluster() {
     );
   const members = response.at(-1)!;
   const leader = members.find(({ now }) => now?.isLeader === 1);
-  const issues = checkHealth(members, [], endpointsOf(members));
+  const issues = checkHealth(members, [], endpointsOf(members), userFlags(user));
   const worst = issues[0];
   const backups = describeBackups(members);
-  const isStale = error !== undefined || disconnectedAt !== undefined;
+  const isStale = error !== undefined || isOutdated;
   const newestAt = Math.max(...members.map(({ now }) => now?.time ?? 0));
   return (
     <div class={isStale ? "stale" : undefined}>
@@ -183,7 +184,7 @@ function Members({
 }) {
   const { isEtcd } = useSession();
   const standbys = autopilotOf(members)?.standbys ?? [];
-  const last = leader?.now?.lastIndex ?? Math.max(...members.map(({ now }) => now?.lastIndex ?? 0));
+  const last = leader?.now?.lastIndex;
   return (
     <table class="card members">
       <thead>
@@ -191,11 +192,13 @@ function Members({
           <th>member</th>
           <th>
             <span class="scale">
-              {MARKS.map((mark) => (
-                <span key={mark} style={{ left: `${100 * lagPosition(mark)}%` }}>
-                  {formatCount(mark)} behind
-                </span>
-              ))}
+              {last === undefined
+                ? "lag"
+                : MARKS.map((mark) => (
+                    <span key={mark} style={{ left: `${100 * lagPosition(mark)}%` }}>
+                      {formatCount(mark)} behind
+                    </span>
+                  ))}
             </span>
           </th>
           <th>p99 WAL fsync</th>
@@ -207,10 +210,11 @@ function Members({
       <tbody>
         {members.map((stats, i) => {
           const { member, now, error, version } = stats;
-          // If the member does not respond, the leader still knows its last index.
-          const index = now?.lastIndex ?? leader?.peers.find(({ id }) => id === member.id)?.index ?? 0;
-          const behind = Math.max(0, last - index);
-          const lagText = error === undefined ? `${pluralize(behind, "entry", "entries")} behind` : "unreachable";
+          // If the member does not respond, the leader still knows its last index, unless it has never responded.
+          const index = now?.lastIndex ?? (leader?.peers.find(({ id }) => id === member.id)?.index || undefined);
+          const behind = last === undefined || index === undefined ? undefined : Math.max(0, last - index);
+          const lag = behind === undefined ? "lag unknown" : `${pluralize(behind, "entry", "entries")} behind`;
+          const lagText = error === undefined ? lag : `unreachable, ${lag}`;
           return (
             <tr key={String(member.id)} class={`m${i % 5}`}>
               <td>
@@ -222,8 +226,8 @@ function Members({
               </td>
               <td>
                 <span class="lag-bar" role="img" aria-label={lagText}>
-                  <span style={{ width: `${100 * lagPosition(behind)}%` }} />
-                  {(error !== undefined || behind > 10) && <em>{lagText}</em>}
+                  {behind !== undefined && <span style={{ width: `${100 * lagPosition(behind)}%` }} />}
+                  {(error !== undefined || behind === undefined || behind > 10) && <em>{lagText}</em>}
                 </span>
               </td>
               {now === undefined ? (

@@ -3,7 +3,8 @@
  * their mistake. So a deletion and its undo belong to the session, and go on when their panel is closed.
  */
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { deleteKeys, type FolderContext, type KeySpan, restore } from "./folder-operations.ts";
+import { deleteKeys, type FolderContext, type KeySpan, type PastKey, restore } from "./folder-operations.ts";
+import { longWrite } from "./long-writes.ts";
 import { toAddress } from "./text.ts";
 
 export interface Deletion {
@@ -13,6 +14,10 @@ export interface Deletion {
   readonly count: number;
   /** The ranges that may be deleted, newest first. */
   readonly parts: readonly KeySpan[];
+  /** The deletion of the same folder before this one, if that can still be undone. */
+  readonly earlier: Deletion | undefined;
+  /** The keys that the undo has left out. */
+  readonly tooLarge?: readonly PastKey[] | undefined;
   readonly restoredCount?: number | undefined;
   readonly hasConflict?: boolean | undefined;
   readonly error?: Error | undefined;
@@ -21,15 +26,17 @@ export interface Deletion {
 export const isRunning = (deletion: Deletion | undefined): boolean =>
   deletion?.step === "deleting" || deletion?.step === "restoring";
 
+/** False if nothing is left to undo or to report. */
+export function needsAttention(deletion: Deletion): boolean {
+  const { parts, earlier, tooLarge = [], error, hasConflict = false } = deletion;
+  return isRunning(deletion) || parts.length + tooLarge.length > 0 || (earlier ?? error) !== undefined || hasConflict;
+}
+
 export class Deletions extends EventTarget {
   /** By the address of the folder. */
   readonly byFolder = new Map<string, Deletion>();
   /** The revision of the latest write. A view that was opened meanwhile needs it to reload its keys. */
   revision = 0;
-
-  get isBusy(): boolean {
-    return [...this.byFolder.values()].some(isRunning);
-  }
 
   /** Deletes the folder, unless a key was written after the revision `seen`. */
   async delete(work: FolderContext, seen: number): Promise<void> {
@@ -38,41 +45,44 @@ export class Deletions extends EventTarget {
     if (isRunning(before)) return;
     // One "Undo" covers a deletion that has stopped, and the deletion of the rest.
     let { count, parts } = before?.step === "stopped" ? before : { count: 0, parts: [] as readonly KeySpan[] };
+    const earlier = before?.step === "deleted" ? { ...before, hasConflict: false, error: undefined } : before?.earlier;
     /** A deletion that has deleted nothing leaves the earlier "Undo" in place. */
-    const stopped = (): Deletion =>
-      parts.length === 0 && before?.step === "deleted"
-        ? { step: "deleted", count: before.count, parts: before.parts }
-        : { step: "stopped", count, parts };
-    this.#set(folder, { step: "deleting", count, parts });
+    const stopped = (): Deletion => (parts.length === 0 && earlier) || { step: "stopped", count, parts, earlier };
+    this.#set(folder, { step: "deleting", count, parts, earlier });
+    const onDeleted = (part: KeySpan, deleted: number): void => {
+      [count, parts] = [count + deleted, [part, ...parts]];
+      this.#set(folder, { step: "deleting", count, parts, earlier });
+    };
     try {
-      const isDone = await deleteKeys(this.#recorded(work), seen, (part, deleted) => {
-        [count, parts] = [count + deleted, [part, ...parts]];
-        this.#set(folder, { step: "deleting", count, parts });
-      });
+      const isDone = await longWrite(() => deleteKeys(this.#recorded(work), seen, onDeleted));
       this.#set(
         folder,
-        isDone && parts.length > 0 ? { step: "deleted", count, parts } : { ...stopped(), hasConflict: !isDone },
+        isDone && parts.length > 0
+          ? { step: "deleted", count, parts, earlier }
+          : { ...stopped(), hasConflict: !isDone },
       );
     } catch (error) {
       this.#set(folder, { ...stopped(), error: error as Error });
     }
   }
 
+  /** Undoes the last deletion of the folder that is not undone yet. */
   async undo(work: FolderContext): Promise<void> {
     const folder = toAddress(work.name);
-    const before = this.byFolder.get(folder)!;
-    if (isRunning(before)) return;
-    const { count, parts, restoredCount: earlier = 0 } = before;
-    let restoredCount = earlier;
-    this.#set(folder, { step: "restoring", count, parts, restoredCount });
+    const last = this.byFolder.get(folder)!;
+    if (isRunning(last)) return;
+    const { count, parts, earlier, restoredCount: before = 0 } = last.parts.length > 0 ? last : last.earlier!;
+    let restoredCount = before;
+    const onProgress = (restored: number): void => {
+      restoredCount = before + restored;
+      this.#set(folder, { step: "restoring", count, parts, earlier, restoredCount });
+    };
+    onProgress(0);
     try {
-      await restore(this.#recorded(work), parts, (restored) => {
-        restoredCount = earlier + restored;
-        this.#set(folder, { step: "restoring", count, parts, restoredCount });
-      });
-      this.#set(folder, { step: "restored", count, parts: [], restoredCount });
+      const { tooLarge } = await longWrite(() => restore(this.#recorded(work), parts, onProgress));
+      this.#set(folder, { step: "restored", count, parts: [], earlier, restoredCount, tooLarge });
     } catch (error) {
-      this.#set(folder, { step: "stopped", count, parts, restoredCount, error: error as Error });
+      this.#set(folder, { step: "stopped", count, parts, earlier, restoredCount, error: error as Error });
     }
   }
 
@@ -84,7 +94,10 @@ export class Deletions extends EventTarget {
 
   /** The folder was restored as of `revision`. "Undo" stays if the deletion may have taken newer keys. */
   restoredAt(folder: string, revision: number): void {
-    if (this.byFolder.get(folder)?.parts.at(-1)?.revision === revision) this.byFolder.delete(folder);
+    const deletion = this.byFolder.get(folder);
+    if (deletion?.parts.at(-1)?.revision !== revision) return;
+    if (deletion.earlier === undefined) this.byFolder.delete(folder);
+    else this.#set(folder, deletion.earlier);
   }
 
   #recorded(work: FolderContext): FolderContext {
@@ -109,8 +122,6 @@ export function useDeletions(...inputs: readonly unknown[]): Deletions {
     const unmounted = new AbortController();
     const { signal } = unmounted;
     deletions.addEventListener("change", () => setChanges((count) => count + 1), { signal });
-    // Closing the tab would leave half a folder.
-    addEventListener("beforeunload", (event) => deletions.isBusy && event.preventDefault(), { signal });
     return () => unmounted.abort();
   }, [deletions]);
   return deletions;

@@ -75,22 +75,31 @@ export const clearDrafts = (): void => drafts.clear();
  * Discards the drafts of another user. Drafts from before authentication was enabled have no user, and stay if this user
  * may write their keys.
  */
-export function claimDrafts(user: string, mayWrite: (key: Uint8Array) => boolean): void {
-  for (const address of drafts.keys()) {
-    if (author === "" ? !mayWrite(fromAddress(address)) : author !== user) drafts.delete(address);
-  }
+export async function claimDrafts(user: string, permissions: () => Promise<(key: Uint8Array) => boolean>) {
+  if (author === "" && drafts.size > 0) {
+    const mayWrite = await permissions();
+    for (const address of drafts.keys()) if (!mayWrite(fromAddress(address))) drafts.delete(address);
+  } else if (author !== user) drafts.clear();
   author = user;
 }
 
 /** The draft of a key, which is kept until it is saved or discarded. */
-export function useDraft(address: string): readonly [ValueDraft | undefined, (draft: ValueDraft | undefined) => void] {
+export function useDraft(address: string) {
   const [draft, setDraft] = useState(drafts.get(address));
+  const latest = useRef(draft);
   const change = (next: ValueDraft | undefined): void => {
+    latest.current = next;
     setDraft(next);
     if (next === undefined || next.text === next.before) drafts.delete(address);
     else drafts.set(address, next);
   };
-  return [draft, change];
+  /** `text` was saved at `revision`. What the user has typed since stays as a draft of that version. */
+  const saved = (text: string, revision: number): void => {
+    // The user may have left the key and come back.
+    const now = drafts.get(address) ?? latest.current;
+    change(now === undefined || now.text === text ? undefined : { ...now, before: text, seen: revision });
+  };
+  return { draft, change, saved };
 }
 
 interface EditorProps {
@@ -98,6 +107,7 @@ interface EditorProps {
   readonly newest: StoredKeyValue | undefined;
   /** The key is gone because its lease expired. A real etcd does not tell. */
   readonly hasExpired: boolean;
+  /** A write is in flight, or the watch has not reported it yet. So `newest` may differ from the draft without a conflict. */
   readonly isWriting: boolean;
   readonly change: (draft: ValueDraft | undefined) => void;
   readonly save: (seen: number, value: Uint8Array | string) => void;
@@ -110,7 +120,7 @@ export function Editor({ draft, newest, hasExpired, isWriting, change, save }: E
   /** The content of the chosen file, if the value is edited as a file. */
   const [file, setFile] = useState<Uint8Array>();
   const field = useRef<HTMLTextAreaElement>(null);
-  const hasConflict = seen !== (newest?.modRevision ?? 0);
+  const hasConflict = !isWriting && seen !== (newest?.modRevision ?? 0);
   const theirs = hasConflict && newest !== undefined ? draftOf(newest) : undefined;
   // Memoized, because a value may be a megabyte long.
   const isValid = useMemo(() => isJson(text), [text]);
@@ -147,6 +157,7 @@ export function Editor({ draft, newest, hasExpired, isWriting, change, save }: E
               Upload a file{" "}
               <input
                 type="file"
+                disabled={isWriting}
                 onChange={async ({ currentTarget: { files } }) => {
                   setNeedsConfirmation(false);
                   setFile(files?.[0] && new Uint8Array(await files[0].arrayBuffer()));

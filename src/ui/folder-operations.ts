@@ -5,6 +5,7 @@ import type { Client } from "../client/client.ts";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { compare, op } from "../client/txn.ts";
 import { following } from "../protocol/range.ts";
+import { readChanges, uncompacted } from "./past-changes.ts";
 import { NO_KEY } from "./text.ts";
 
 /** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
@@ -95,7 +96,8 @@ export async function deleteKeys(
 export async function* findDeleted(work: FolderContext, part: KeySpan) {
   const find = (key: Uint8Array) => op.get(key, { countOnly: true });
   for await (const { keys } of keyBatches(work, MAX_TXN_KEYS, part)) {
-    const finds = work.client.txn({ signal: work.signal }).then(...keys.map(find));
+    // Without the signal, because older releases of etcd cannot cancel a transaction that only reads.
+    const finds = work.client.txn().then(...keys.map(find));
     const { results } = await finds.commit();
     yield { scanned: keys.length, deleted: keys.filter((_, i) => results[i]?.count === 0) };
   }
@@ -119,40 +121,88 @@ export async function unleased(
 /** The bytes that a key-value takes in a transaction. The key appears twice: in the compare and in the put. */
 const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
 
+/** A key, and a revision that has its value. */
+export interface PastKey {
+  readonly key: Uint8Array;
+  readonly revision: number;
+}
+
+interface Restored {
+  count: number;
+  /** A plain put could write these values, but might overwrite a new one. With the compare, they exceed the limit. */
+  readonly tooLarge: PastKey[];
+}
+
 /** Writes only keys that still do not exist. */
 async function restoreKeys(
   { client, signal, changed }: FolderContext,
   kvs: readonly StoredKeyValue[],
-): Promise<number> {
-  let count = 0;
+  revision: number,
+  restored: Restored,
+): Promise<void> {
+  const put = ({ key, value }: StoredKeyValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
+  let maxBytes = MAX_TXN_BYTES;
   for (let left = kvs; left.length > 0;) {
     let [size, bytes] = [0, 0];
-    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= MAX_TXN_BYTES)) {
+    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= maxBytes)) {
       bytes += sizeOf(left[size]!);
       size += 1;
     }
-    const put = ({ key, value }: StoredKeyValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
-    const puts = client.txn({ signal }).then(...left.slice(0, size).map(put));
-    const { results, header } = await puts.commit();
-    changed(header.revision);
-    count += results.filter(({ succeeded }) => succeeded).length;
+    try {
+      const puts = client.txn({ signal }).then(...left.slice(0, size).map(put));
+      const { results, header } = await puts.commit();
+      changed(header.revision);
+      restored.count += results.filter(({ succeeded }) => succeeded).length;
+    } catch (error) {
+      if (!StoreError.is(error, "REQUEST_TOO_LARGE")) throw error;
+      if (size > 1) {
+        // This cluster has a lower limit than the default.
+        maxBytes = bytes / 2;
+        continue;
+      }
+      restored.tooLarge.push({ key: left[0]!.key, revision });
+    }
     left = left.slice(size);
   }
-  return count;
 }
 
-/** Restores the deleted keys. Reports the count so far, and returns the total. */
+/** Restores the deleted keys, and reports their count so far. */
 export async function restore(
   work: FolderContext,
   parts: readonly KeySpan[],
   onProgress: (count: number) => void,
-): Promise<number> {
-  let count = 0;
+): Promise<Readonly<Restored>> {
+  const restored: Restored = { count: 0, tooLarge: [] };
   for (const part of parts) {
     for await (const { deleted } of findDeleted(work, part)) {
-      count += await restoreKeys(work, await unleased(work, deleted, part.revision));
-      onProgress(count);
+      await restoreKeys(work, await unleased(work, deleted, part.revision), part.revision!, restored);
+      onProgress(restored.count);
     }
   }
-  return count;
+  return restored;
+}
+
+/** `earlierDeletes` reads so many revisions at a time, and at most so often. */
+const [WINDOW_REVISIONS, MAX_WINDOWS] = [1_000, 10];
+/** Other clients write between the batches of a deletion: at most one revision for each key of a batch, or this many. */
+const MIN_GAP_REVISIONS = 10;
+
+/**
+ * A large deletion takes several revisions, so `revision` may lie inside one. This finds the deletes in the folder that
+ * lead up to it without a long gap. Returns their number, and the revision before the first one. `hasLater` says that a
+ * key was deleted after `revision`.
+ */
+export async function earlierDeletes({ client, name, signal }: FolderContext, revision: number, hasLater: boolean) {
+  const options = { prefix: true, noPut: true, onlyReadable: true, hasLater, signal };
+  let [count, before] = [0, revision];
+  let last = revision;
+  for (let i = 0; i < MAX_WINDOWS && last >= 1 && before - last < WINDOW_REVISIONS; i++, last -= WINDOW_REVISIONS) {
+    const read = (first: number) => readChanges(client, name, { ...options, first, last });
+    const { events } = await uncompacted(Math.max(1, last + 1 - WINDOW_REVISIONS), read);
+    for (const [at, { length }] of Map.groupBy(events.reverse(), ({ kv }) => kv.modRevision)) {
+      if (before - at > Math.max(MIN_GAP_REVISIONS, length)) return { count, before };
+      [count, before] = [count + length, at - 1];
+    }
+  }
+  return { count, before };
 }

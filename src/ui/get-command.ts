@@ -13,10 +13,14 @@ function keyWord(text: string): string {
   return `"$(printf '${text.replace(/[^\w./:@]/gu, octal)}')"`;
 }
 
+/** The flags that let a command do what the web UI's user may. The command then prompts for the password. */
+export const userFlags = (user: string | undefined): string[] =>
+  user === undefined ? [] : ["--user", posixWord(user)];
+
 /** `undefined` for a binary key, and for a key that ends in a line break, which a shell would drop. */
-export function getCommand(program: string, key: Uint8Array, endpoints: string): string | undefined {
+export function getCommand(program: string, key: Uint8Array, endpoints: string, user?: string): string | undefined {
   const text = readable(key);
   if (text === undefined || text.endsWith("\n")) return undefined;
-  const [word, flag] = [keyWord(text), `--endpoints ${posixWord(endpoints)}`];
+  const [word, flag] = [keyWord(text), ["--endpoints", posixWord(endpoints), ...userFlags(user)].join(" ")];
   return text.startsWith("-") ? `${program} get ${flag} -- ${word}` : `${program} get ${word} ${flag}`;
 }

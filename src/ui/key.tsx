@@ -1,17 +1,16 @@
 /** The key panel: a key's value and its history. */
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { compare, op } from "../client/txn.ts";
-import type { WatchEvent } from "../client/watch.ts";
 import { Difference } from "./diff.tsx";
 import { draftOf, Editor, isLeased, useDraft } from "./editor.tsx";
 import { getCommand } from "./get-command.ts";
 import { Command } from "./health-issues.tsx";
+import { type KeyDetails, VERSIONS_PER_PAGE, watchKey } from "./key-history.ts";
 import type { Revisions } from "./revision-picker.tsx";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
-import { ErrorBanner, isRefusal, retryUntilDone, useFocus, useSession } from "./session.tsx";
+import { ErrorBanner, isRefusal, ReadOnlyNote, retryUntilDone, useFocus, useSession } from "./session.tsx";
 import {
   bytes,
   displayValue,
@@ -24,120 +23,8 @@ import {
   toAddress,
 } from "./text.ts";
 
-/** The view loads and renders this many versions at first, and this many more per click. */
-const VERSIONS_PER_PAGE = 10;
-/** While the view watches a key, it keeps at most this many versions. */
-const MAX_VERSIONS = 100;
 /** The view shows at most this many characters of a value. */
 const MAX_SHOWN_CHARS = 65_536;
-
-interface KeyDetails {
-  /** `undefined`: the key does not exist. */
-  readonly kv: StoredKeyValue | undefined;
-  /** Newest first. */
-  readonly history: readonly WatchEvent[];
-  /** Reads older versions. */
-  readonly more: () => Promise<void>;
-}
-
-interface ReadContext {
-  readonly isEtcd: boolean;
-  /** The member has no leader, so only serializable reads work. */
-  readonly serializable: boolean;
-  readonly signal: AbortSignal;
-}
-
-/** Reads the key and its recent history, and then watches the key. */
-async function watchKey(client: Client, key: Uint8Array, reading: ReadContext, notify: (known: KeyDetails) => void) {
-  const { isEtcd, serializable, signal } = reading;
-  const { header, kvs } = await client.get(key, { serializable, signal });
-  let [kv] = kvs;
-  let history: readonly WatchEvent[] = [];
-  const more = async (newest = history.at(-1)?.prevKv): Promise<void> => {
-    const older = await versionsOf(client, newest, reading);
-    history = [...history, ...older];
-    notify({ kv, history, more });
-  };
-  notify({ kv, history, more });
-  let startRevision = 1;
-  // A watch from a past revision reads all versions of the key, and on a real etcd all changes of all keys.
-  if (isEtcd || (kv?.version ?? 0) > VERSIONS_PER_PAGE) {
-    await more(kv);
-    startRevision = header.revision + 1;
-  } else {
-    const deletion = await deletionOf(client, key, header.revision, reading);
-    if (deletion?.prevKv !== undefined && deletion.prevKv.version > VERSIONS_PER_PAGE) {
-      await more(kv);
-      history = [...history, deletion];
-      await more();
-      startRevision = header.revision + 1;
-    }
-  }
-  for (;;) {
-    try {
-      const options = { startRevision, prevKv: true, requireLeader: !serializable, signal };
-      for await (const { events } of client.watch(key, options)) {
-        history = [...[...events].reverse(), ...history].slice(0, MAX_VERSIONS);
-        const [newest] = history;
-        if (newest !== undefined && newest.kv.modRevision >= (kv?.modRevision ?? 0)) {
-          kv = newest.type === "put" ? newest.kv : undefined;
-        }
-        notify({ kv, history, more });
-      }
-      return;
-    } catch (error) {
-      if (!StoreError.is(error, "COMPACTED")) throw error;
-      startRevision = Number(error.details.compactRevision) + 1;
-    }
-  }
-}
-
-/**
- * The last deletion of a key, up to revision `last`. The watch filters out puts, so the member does not send all
- * earlier versions.
- */
-async function deletionOf(client: Client, key: Uint8Array, last: number, { serializable, signal }: ReadContext) {
-  let deletion: WatchEvent | undefined;
-  for (let startRevision = 1; ;) {
-    try {
-      const watch = client.watch(key, {
-        startRevision,
-        noPut: true,
-        prevKv: true,
-        requireLeader: !serializable,
-        signal,
-      });
-      await watch.opened();
-      watch.requestProgress();
-      for await (const { events, revision } of watch) {
-        deletion = events.findLast(({ kv }) => kv.modRevision <= last) ?? deletion;
-        if (revision >= last) return deletion;
-      }
-      return deletion;
-    } catch (error) {
-      if (!StoreError.is(error, "COMPACTED")) throw error;
-      startRevision = Number(error.details.compactRevision) + 1;
-    }
-  }
-}
-
-/** Reads the next older versions of a key one by one, at most back to its creation. */
-async function versionsOf(client: Client, newest: StoredKeyValue | undefined, { serializable, signal }: ReadContext) {
-  const events: WatchEvent[] = [];
-  for (let kv = newest; kv !== undefined && events.length < VERSIONS_PER_PAGE;) {
-    let prevKv: StoredKeyValue | undefined;
-    if (kv.version > 1) {
-      try {
-        [prevKv] = (await client.get(kv.key, { revision: kv.modRevision - 1, serializable, signal })).kvs;
-      } catch (error) {
-        if (!StoreError.is(error, "COMPACTED")) throw error;
-      }
-    }
-    events.push({ type: "put", kv, ...(prevKv === undefined ? {} : { prevKv }) });
-    kv = prevKv;
-  }
-  return events;
-}
 
 /**
  * Compare-and-swap: writes the value, or deletes the key if `value` is `undefined`. Returns the revision, or
@@ -189,21 +76,23 @@ interface KeyViewProps {
 }
 
 export function KeyView({ name: key, past, revisions, changed, restored }: KeyViewProps) {
-  const { samples = [], ownCommand = "quorate" } = revisions ?? {};
-  const { client, mayWrite, isStale, isMasked, isEtcd, endpoints } = useSession();
+  const { first = 1, samples = [], ownCommand = "quorate" } = revisions ?? {};
+  const { client, mayWrite, isStale, isMasked, isEtcd, endpoints, user } = useSession();
   const [known, setKnown] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();
   /** The error from reading the key. The view keeps retrying. */
   const [readError, setReadError] = useState<Error>();
   const [isWriting, setWriting] = useState(false);
+  /** The revision of the last write that was made here. */
+  const [written, setWritten] = useState(0);
   /** The error from reading the past revision. */
   const [pastError, setPastError] = useState<Error>();
   /** The user is asked to confirm a delete, and saw this mod revision. "conflict": the key has changed since. */
   const [deleting, setDeleting] = useState<number | "conflict">();
   const [reveals, setReveals] = useState(false);
   const [form, setForm] = useState<"text" | "bytes">("text");
-  const [draft, setDraft] = useDraft(toAddress(key));
+  const { draft, change: setDraft, saved } = useDraft(toAddress(key));
   const container = useRef<HTMLDivElement>(null);
   useFocus(container, "textarea, [aria-label=Value] .bar > button");
 
@@ -211,6 +100,8 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
     const unmounted = new AbortController();
     const notify = (now: KeyDetails): void => {
       setKnown(now);
+      // The key was read anew, perhaps from another cluster.
+      if (now.older === "loading") setWritten(0);
       setReadError(undefined);
     };
     const reading = { isEtcd, serializable: isStale, signal: unmounted.signal };
@@ -237,7 +128,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   // An error of a write ends when the user closes the editor or the question, or resolves the conflict.
   useLayoutEffect(() => setError(undefined), [draft?.seen, deleting, past]);
   useLayoutEffect(() => setDeleting(undefined), [newest === undefined, draft === undefined, past]);
-  /** Returns `undefined` after an error. */
+  /** Returns the revision, or `undefined` after an error. */
   const write = async (value: Uint8Array | string | undefined, seen: number, what: string) => {
     // On a slow connection, users click twice.
     if (isWriting) return undefined;
@@ -246,9 +137,10 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
     try {
       const revision = await save(client, key, seen, value);
       if (revision === undefined) return "conflict";
+      setWritten(revision);
       changed(revision);
       if (past !== undefined) restored(what);
-      return "written";
+      return revision;
     } catch (reason) {
       setError(reason as Error);
       return undefined;
@@ -274,7 +166,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
       </div>
     );
   }
-  const command = getCommand(ownCommand, key, endpoints);
+  const command = getCommand(ownCommand, key, endpoints, user);
   return (
     <div class="panel" ref={container}>
       <Title value={key} />
@@ -348,11 +240,11 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               draft={draft}
               newest={newest}
               hasExpired={known.history[0]?.expired === true}
-              isWriting={isWriting}
+              isWriting={isWriting || known.revision < written}
               change={setDraft}
               save={async (seen, value) => {
                 const result = await write(value, seen, "Value saved");
-                if (result === "written") setDraft(undefined);
+                if (typeof result === "number") saved(draft.text, result);
                 else if (result === "conflict") setError(new Error("The key has just changed. Nothing was saved."));
               }}
             />
@@ -365,6 +257,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               toggle={() => setReveals(!reveals)}
             />
           )}
+          <ReadOnlyNote name={key} />
         </section>
         <section aria-label="History">
           <div class="bar">
@@ -372,6 +265,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
           </div>
           <History
             known={known}
+            first={first}
             samples={samples}
             reveals={reveals && !isMasked}
             restore={mayEdit ? restore : undefined}
@@ -474,13 +368,15 @@ function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
 
 interface HistoryProps {
   readonly known: KeyDetails;
+  /** The oldest revision that the store has. */
+  readonly first: number;
   readonly samples: readonly RevisionSample[];
   readonly reveals: boolean;
   readonly restore: ((value: Uint8Array) => void) | undefined;
   readonly notify: (error: Error) => void;
 }
 
-function History({ known: { history, kv, more }, samples, reveals, restore, notify }: HistoryProps) {
+function History({ known: { history, older, kv, more }, first, samples, reveals, restore, notify }: HistoryProps) {
   const { isMasked } = useSession();
   const [drawn, setDrawn] = useState(VERSIONS_PER_PAGE);
   const text = (of: StoredKeyValue | undefined): string =>
@@ -489,7 +385,7 @@ function History({ known: { history, kv, more }, samples, reveals, restore, noti
   const [isReading, setReading] = useState(false);
   const showMore = async (): Promise<void> => {
     setReading(true);
-    if (history.length < drawn + VERSIONS_PER_PAGE) await more().catch(notify);
+    if (older === "unread" && history.length < drawn + VERSIONS_PER_PAGE) await more().catch(notify);
     setDrawn(drawn + VERSIONS_PER_PAGE);
     setReading(false);
   };
@@ -528,13 +424,14 @@ function History({ known: { history, kv, more }, samples, reveals, restore, noti
           </li>
         ))}
       </ol>
-      {history.length > drawn || last?.prevKv !== undefined ? (
+      {history.length > drawn || older === "unread" ? (
         <button type="button" class="link" disabled={isReading} onClick={showMore}>
-          Show older changes
+          {history.length > drawn || last?.prevKv !== undefined ? "Show older changes" : "Search for older changes"}
         </button>
+      ) : older === "loading" ? null : last !== undefined && last.kv.version !== 1 ? (
+        <p class="muted small">Older versions were compacted and are no longer available.</p>
       ) : (
-        last !== undefined &&
-        last.kv.version !== 1 && <p class="muted small">Older versions were compacted and are no longer available.</p>
+        first > 1 && <p class="muted small">The store has no history before revision {formatCount(first)}.</p>
       )}
     </>
   );

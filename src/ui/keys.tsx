@@ -2,15 +2,15 @@
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
-import { type Deletion, isRunning } from "./deletions.ts";
+import { type Deletion, isRunning, needsAttention } from "./deletions.ts";
 import { Folder, PastFolder } from "./folder.tsx";
 import { KeyView } from "./key.tsx";
 import { goToKey, useQueryParam } from "./location.ts";
 import { type Revisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { type SearchResult, useSearch } from "./search.ts";
-import { ErrorBanner, SessionContext, useFocus, useQuery, useSession } from "./session.tsx";
-import { formatCount, fromAddress, keyName, pluralize, toAddress } from "./text.ts";
+import { ErrorBanner, SessionContext, useFocus, useQuery, useSession, useStaleSession } from "./session.tsx";
+import { formatCount, fromAddress, keyName, pluralize, readable, toAddress } from "./text.ts";
 
 type Children = Awaited<ReturnType<Client["children"]>>;
 type ChildrenOptions = NonNullable<Parameters<Client["children"]>[1]>;
@@ -135,17 +135,14 @@ export function Keys({ address }: { readonly address: string }) {
   };
   const callbacks = { changed, restored: (what: string): void => choose(undefined, what) };
   const isStale = revisions?.isStale === true;
-  const here = useMemo(
-    () => (isStale ? { ...session, isStale, mayWrite: () => false } : session),
-    [isStale, ...Object.values(session)],
-  );
+  const here = useStaleSession(isStale);
   const isFolder = address.endsWith("*");
   const key = fromAddress(isFolder ? address.slice(0, -1) : address);
   return (
     <SessionContext.Provider value={here}>
       <h1 class="visually-hidden">Keys</h1>
       <RevisionPicker
-        name={keyName(key)}
+        name={readable(key) ?? ""}
         revision={past}
         revisions={revisions}
         notice={notice}
@@ -337,7 +334,7 @@ function Tree({ address, past, revisions }: TreeProps) {
       )}
       {part === "" && response !== undefined && rows.length === 0 && <p class="muted empty">No keys.</p>}
       {[...deletions.byFolder]
-        .filter(([, each]) => isRunning(each) || each.parts.length > 0 || each.error !== undefined || each.hasConflict)
+        .filter(([, each]) => needsAttention(each))
         .map(([folder, deletion]) => (
           <DeletionStatus key={folder} folder={folder} deletion={deletion} />
         ))}
@@ -347,20 +344,22 @@ function Tree({ address, past, revisions }: TreeProps) {
 
 /** Leads back to a folder's panel, which has "Undo", and says why a deletion or an undo has stopped. */
 function DeletionStatus({ folder, deletion }: { readonly folder: string; readonly deletion: Deletion }) {
-  const { step, parts, restoredCount } = deletion;
+  const { step, parts, earlier, restoredCount, tooLarge = [] } = deletion;
   const text = keyName(fromAddress(folder));
   const sentences = {
     deleting: `Deleting ${text} …`,
     deleted: `You deleted ${text}.`,
     stopped: `The deletion of ${text} has stopped.`,
     restoring: `Restoring ${text} …`,
-    restored: "",
+    restored: tooLarge.length > 0 ? `The undo of ${text} has left out keys.` : `You also deleted ${text} earlier.`,
   };
-  const hasFailedUndo = step !== "restoring" && restoredCount !== undefined;
+  const hasFailedUndo = step === "stopped" && restoredCount !== undefined;
   return (
     <p class="tree-status">
       {hasFailedUndo ? `The undo of ${text} has stopped.` : sentences[step]}{" "}
-      <a href={`#/keys/${folder}*`}>{isRunning(deletion) || parts.length === 0 ? "Open it" : "Restore it"}</a>
+      <a href={`#/keys/${folder}*`}>
+        {isRunning(deletion) || (parts.length === 0 && earlier === undefined) ? "Open it" : "Restore it"}
+      </a>
     </p>
   );
 }

@@ -32,6 +32,14 @@ export function useQueryParam(name: string): readonly [string, (value: string) =
   return [queryParams().get(name) ?? "", choose];
 }
 
+/** The URL fragment of a view, with the parameters that have a value. */
+export function linkTo(path: string, params: Readonly<Record<string, string | undefined>> = {}): string {
+  const query = String(
+    new URLSearchParams(Object.entries(params).flatMap(([name, value]) => (value ? [[name, value]] : []))),
+  );
+  return `#/${path}${query && `?${query}`}`;
+}
+
 /** Navigates to another key, and keeps the query parameters. */
 export function goToKey(address: string): void {
   const all = String(queryParams());

@@ -1,36 +1,43 @@
 /** The "Locks" view: the holder of each lock, the leader of each election, their waiters, and the TTLs of leases. */
 
 import { useRef } from "preact/hooks";
-import { encodeUtf8 } from "../base/bytes.ts";
+import { decodeUtf8, encodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { formatId, type LeaseId } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
-import type { RequestOptions } from "../client/kv.ts";
-import { lockStatus } from "../concurrency/lock-status.ts";
+import { type LockQueueEntry, lockStatus } from "../concurrency/lock-status.ts";
 import { READERS } from "../lock-queue/sharing.ts";
-import { endsWithLease, SLASH } from "../protocol/lock-keys.ts";
-import type { LeaseDetails } from "../protocol/responses.ts";
+import { ignorePermissionDenied, searchIntervalMs, searchLeases } from "./leased-prefixes.ts";
 import { useQueryParam } from "./location.ts";
 import { StaleBanner, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
-import { displayValue, duration, formatCount, keyName, NO_VALUE, pluralize, toAddress, truncate } from "./text.ts";
+import {
+  displayValue,
+  duration,
+  formatCount,
+  keyName,
+  MASK,
+  NO_VALUE,
+  pluralize,
+  toAddress,
+  truncate,
+} from "./text.ts";
 
-const REFRESH_MS = 5_000;
-/** Longer for a real etcd, where the view sends one request per lease. */
-const ETCD_REFRESH_MS = 10_000;
-/** While the member knows no leader, it responds only when this timeout expires. */
-const NO_LEADER_TIMEOUT_MS = 1_000;
 const MAX_QUEUES = 50;
 const MAX_LEASES = 50;
 const MAX_WAITERS = 20;
-/** The view lists the keys of a lease only up to this number. A lock has at most 64 names. */
-const MAX_KEYS_OF_LEASE = 100;
+/** The mark of a shared lock ends with these two. */
+const [BRACKET, SPACE] = [0x5d, 0x20];
 
 interface QueuedSession {
   readonly lease: LeaseId;
-  /** The value of the session's key, which usually names its process. */
+  /** The value of the session's key, without the mark of a shared lock. It is "" if it is secret. */
   readonly value: string;
+  /** Such as "4312@web-7", if the value says only that. This is no data of an application, so it is never hidden. */
+  readonly process: string | undefined;
+  /** Such as "weight 8" or "reader". */
+  readonly share: string | undefined;
   /** `undefined` if the lease is not among those that the view has loaded. */
   readonly ttl: number | undefined;
   readonly grantedTtl: number;
@@ -52,9 +59,22 @@ interface Queue {
   readonly count: number;
 }
 
-/** A user may see its own key in a queue without permission to read the whole queue. */
-function ignorePermissionDenied(error: unknown): undefined {
-  if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
+function describe({
+  kv,
+  pid,
+  host,
+  permits,
+  weight,
+}: LockQueueEntry): Pick<QueuedSession, "value" | "process" | "share"> {
+  const bytes =
+    permits === undefined ? kv.value : kv.value.subarray(kv.value.indexOf(SPACE, kv.value.indexOf(BRACKET)) + 1);
+  const { text } = displayValue(kv.key, bytes);
+  const process = `${pid}@${host}`;
+  return {
+    value: text === MASK ? "" : truncate(text),
+    process: decodeUtf8(bytes) === process ? truncate(process) : undefined,
+    share: permits === READERS ? "reader" : weight === undefined ? undefined : `weight ${formatCount(weight)}`,
+  };
 }
 
 /**
@@ -79,49 +99,10 @@ async function heldSince(client: Client, name: Uint8Array, fencingToken: number,
   return undefined;
 }
 
-/** The prefix of the queue in which this key of a lease waits. `undefined` for other keys. */
-function queueOf(lease: LeaseId, key: Uint8Array | undefined): Uint8Array | undefined {
-  if (key === undefined || !endsWithLease({ key, lease })) return undefined;
-  const slashAt = key.lastIndexOf(SLASH);
-  // A lock has a name.
-  return slashAt > 0 ? key.subarray(0, slashAt + 1) : undefined;
-}
-
-/**
- * Finds the queues in which these leases have keys, by their address. The list of leases shows only one key of each, but
- * a lock may have several names, and a session several locks. Each such lease costs a request, so their number is limited.
- */
-async function findQueues(client: Client, leases: readonly LeaseDetails[], options: RequestOptions) {
-  const names = new Map<string, Uint8Array>();
-  const add = (lease: LeaseId, key: Uint8Array | undefined): void => {
-    const name = queueOf(lease, key);
-    if (name !== undefined) names.set(toAddress(name), name);
-  };
-  for (const { id, key } of leases) add(id, key);
-  const hasLock = ({ id, key }: LeaseDetails): boolean => queueOf(id, key) !== undefined;
-  const withSeveral = leases.filter(({ keys }) => keys > 1).sort((a, b) => Number(hasLock(b)) - Number(hasLock(a)));
-  const listed = withSeveral.filter(({ keys }) => keys <= MAX_KEYS_OF_LEASE).slice(0, MAX_LEASES);
-  await Promise.all(
-    listed.map(async ({ id }) => {
-      const lease = await client.lease.timeToLive(id, { ...options, keys: true }).catch(ignorePermissionDenied);
-      for (const key of lease?.keys ?? []) add(id, key);
-    }),
-  );
-  return { names, isIncomplete: withSeveral.some((lease) => hasLock(lease) && !listed.includes(lease)) };
-}
-
 /** Reads the queues whose names begin with `prefix`. `known` has the queues of the last response. */
-async function read(
-  client: Client,
-  { isEtcd, leader }: UiSession,
-  prefix: string,
-  known: readonly Queue[],
-  signal: AbortSignal,
-) {
-  const timeoutMs = leader === undefined && !isEtcd ? NO_LEADER_TIMEOUT_MS : REFRESH_MS;
-  const { leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
+async function read(client: Client, session: UiSession, prefix: string, known: readonly Queue[], signal: AbortSignal) {
+  const { leases, more, locks: names } = await searchLeases(client, session, signal);
   const byId = new Map(leases.map((lease) => [lease.id, lease]));
-  const { names, isIncomplete } = await findQueues(client, leases, { signal, timeoutMs });
   const start = toAddress(encodeUtf8(prefix));
   const matches = [...names.keys()].filter((address) => address.startsWith(start));
   const queues = matches
@@ -142,21 +123,21 @@ async function read(
       ];
       // Shared holders have no common start.
       const same =
-        isEtcd || permits !== undefined
+        session.isEtcd || permits !== undefined
           ? { since: undefined }
           : known.find((queue) => queue.fencingToken === fencingToken && toAddress(queue.name) === address);
       const since = same === undefined ? await heldSince(client, name, fencingToken, signal) : same.since;
       return {
         ...{ name, count, fencingToken, since, permits, holders },
-        contenders: contenders.map(({ kv: { key, value, lease } }) => {
-          const { ttl, grantedTtl = 1 } = byId.get(lease) ?? {};
-          return { lease, value: value.length > 0 ? truncate(displayValue(key, value).text) : "", ttl, grantedTtl };
+        contenders: contenders.map((entry) => {
+          const { ttl, grantedTtl = 1 } = byId.get(entry.kv.lease) ?? {};
+          return { lease: entry.kv.lease, ...describe(entry), ttl, grantedTtl };
         }),
       };
     });
   return {
     leases,
-    more: more || isIncomplete,
+    more,
     queues: (await Promise.all(queues)).filter((queue) => queue !== undefined),
     left: Math.max(0, matches.length - MAX_QUEUES),
   };
@@ -172,11 +153,11 @@ export function Locks() {
       known.current = found.queues;
       return found;
     },
-    session.isEtcd ? ETCD_REFRESH_MS : REFRESH_MS,
+    searchIntervalMs(session),
     prefix,
   );
   const { samples = [], isStale = false } = useRevisions().revisions ?? {};
-  const isOutdated = isStale || error !== undefined || session.disconnectedAt !== undefined;
+  const isOutdated = isStale || error !== undefined;
   return (
     <>
       <h1 class="visually-hidden">Locks</h1>
@@ -219,8 +200,12 @@ export function Locks() {
                       >
                         {i < holders ? "●" : i - holders + 1}
                       </span>
-                      <span class="key">
-                        {(!session.isMasked && contender.value) || `lease ${formatId(contender.lease)}`}
+                      <span>
+                        <span class="key">
+                          {contender.process ??
+                            ((!session.isMasked && contender.value) || `lease ${formatId(contender.lease)}`)}
+                        </span>{" "}
+                        {contender.share !== undefined && <span class="chip">{contender.share}</span>}
                       </span>
                       <TimeLeft {...contender} />
                     </li>

@@ -2,7 +2,7 @@
  * The entry point of the web UI, which each member serves at `/ui/`. The URL fragment names the current view and key.
  */
 import { render } from "preact";
-import { useCallback, useEffect, useRef, useState } from "preact/hooks";
+import { useCallback, useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
@@ -14,11 +14,17 @@ import { usableClientUrls } from "../transport/member-addresses.ts";
 import { Changes } from "./changes.tsx";
 import { Cluster } from "./cluster.tsx";
 import { useDeletions } from "./deletions.ts";
-import { claimDrafts, clearDrafts } from "./editor.tsx";
+import { guardAgainstDoubleClicks } from "./double-clicks.ts";
+import { claimDrafts } from "./editor.tsx";
 import { findAddress } from "./find-address.ts";
+import { useSilentSince } from "./heartbeat.ts";
 import { Keys } from "./keys.tsx";
 import { useRoute } from "./location.ts";
 import { Locks } from "./locks.tsx";
+import { Login, logOut } from "./login.tsx";
+import { useLongWrites } from "./long-writes.ts";
+import { toggleTheme, useMask } from "./preferences.ts";
+import { Queues } from "./queues/queues.tsx";
 import {
   covers,
   ErrorBanner,
@@ -31,14 +37,15 @@ import {
   useIsVisible,
   writableRangesOf,
 } from "./session.tsx";
+import { timeOfDay } from "./text.ts";
 
-const VIEWS = { cluster: "Cluster", keys: "Keys", locks: "Locks", changes: "Changes" } as const;
+const VIEWS = { cluster: "Cluster", keys: "Keys", locks: "Locks", changes: "Changes", queues: "Queues" } as const;
 type ViewName = keyof typeof VIEWS;
 
 const UNKNOWN: ServerInfo = { mode: "read", isEtcd: false, version: "", user: undefined, endpoints: OWN_ENDPOINT };
 
 const SHORTCUTS: readonly (readonly [string, string])[] = [
-  ["1 to 4", "switch views"],
+  ["1 to 5", "switch views"],
   ["/", "go to a key"],
   ["arrows, Enter", "navigate the tree, open a folder or a key"],
   ["a letter", "in the tree: jump to the next name with that initial (for h: Shift + H)"],
@@ -48,16 +55,8 @@ const SHORTCUTS: readonly (readonly [string, string])[] = [
   ["?", "show this list"],
 ];
 
-/** The web UI follows the system theme until the user chooses one here. */
-function toggleTheme(): void {
-  const isDark = document.documentElement.dataset.theme === "dark";
-  document.documentElement.dataset.theme = isDark ? "light" : "dark";
-  try {
-    localStorage.setItem("theme", isDark ? "light" : "dark");
-  } catch {
-    // Local storage is unavailable.
-  }
-}
+/** A login waits at most this long for the user's permissions, which a member without a quorum cannot read. */
+const PERMISSIONS_TIMEOUT_MS = 2_000;
 
 function App() {
   const [where, rest] = useRoute();
@@ -69,24 +68,29 @@ function App() {
   const [clusterResets, setClusterResets] = useState(0);
   const [login, setLogin] = useState<readonly [string, string]>();
   const [showsLogin, setShowsLogin] = useState(false);
+  const [isLoggingIn, setLoggingIn] = useState(false);
   /** The name of the last successful login. */
   const [loggedIn, setLoggedIn] = useState<string>();
   const deletions = useDeletions(loggedIn, clusterResets);
+  const knownQueues = useMemo(() => new Set<string>(), [loggedIn, clusterResets]);
+  const longWrites = useLongWrites();
   // An old `UNAUTHENTICATED` would bring the login form back.
   useEffect(() => {
     for (const folder of deletions.byFolder.keys()) deletions.dismiss(folder);
   }, [login]);
-  const needsClient = useIsVisible() || deletions.isBusy;
+  useEffect(longWrites.dismiss, [loggedIn]);
+  const needsClient = useIsVisible() || longWrites.isBusy;
+  const silentSince = useSilentSince(needsClient && !showsLogin ? client : undefined);
   const [error, setError] = useState<Error>();
-  const [isMasked, setMasked] = useState(false);
+  const [isMasked, toggleMask] = useMask();
   const [leader, setLeader] = useState<string>();
   /** When the connection was lost. */
   const [disconnectedAt, setDisconnectedAt] = useState<number>();
   /** The members, and which of them served the web UI. */
   const [members, setMembers] = useState<readonly Member[]>([]);
   const [own, setOwn] = useState<MemberId>();
-  /** The key ranges that the user may write. */
-  const [writableRanges, setWritableRanges] = useState<readonly Span[]>([]);
+  /** The key ranges that a user may write. */
+  const [writable, setWritable] = useState<{ readonly user: string; readonly ranges: readonly Span[] }>();
   /** The version of the member that served the web UI. */
   const servedVersion = useRef<string | undefined>(undefined);
   /** Why the web UI must be reloaded. */
@@ -116,9 +120,11 @@ function App() {
       try {
         const { header, members } = await client.members.list({ linearizable: false, signal: unmounted.signal });
         if (login !== undefined) {
-          const writable = await writableRangesOf(client, login[0], unmounted.signal);
+          await claimDrafts(login[0], async () => {
+            const ranges = await writableRangesOf(client, login[0], { timeoutMs: PERMISSIONS_TIMEOUT_MS });
+            return (key) => covers(ranges, spanOf(key, undefined));
+          });
           if (unmounted.signal.aborted) return;
-          claimDrafts(login[0], (key) => covers(writable, spanOf(key, undefined)));
           setLoggedIn(login[0]);
         }
         setMembers(members);
@@ -131,6 +137,7 @@ function App() {
         // The form explains itself. Show an error only after a wrong name or password.
         if (login !== undefined) setError(reason);
       }
+      setLoggingIn(false);
     };
     void start();
     return () => {
@@ -159,18 +166,30 @@ function App() {
   useEffect(() => {
     const unmounted = new AbortController();
     if (client !== undefined && user !== undefined)
-      void writableRangesOf(client, user, unmounted.signal).then(
-        (found) => unmounted.signal.aborted || setWritableRanges(found),
+      void writableRangesOf(client, user, { signal: unmounted.signal }).then(
+        (ranges) => unmounted.signal.aborted || setWritable({ user, ranges }),
       );
     return () => unmounted.abort();
-  }, [client, user]);
+  }, [client, user, leader]);
+  /** `undefined` until the member has responded. */
+  const ranges = writable?.user === user ? writable?.ranges : undefined;
   const mayWrite = useCallback(
     (key?: Uint8Array, rangeEnd?: Uint8Array): boolean =>
       mode === "edit" &&
       (user === undefined ||
-        (key === undefined ? writableRanges.length > 0 : covers(writableRanges, spanOf(key, rangeEnd)))),
-    [mode, user, writableRanges],
+        (ranges !== undefined && (key === undefined ? ranges.length > 0 : covers(ranges, spanOf(key, rangeEnd))))),
+    [mode, user, ranges],
   );
+  const readOnlyReason =
+    mode !== "edit"
+      ? `the member's setting \`ui\` is \`${mode}\``
+      : ranges && `the user ${user} has no permission to write here`;
+  const logIn = (credentials: readonly [string, string]): void => {
+    setError(undefined);
+    setLoggingIn(true);
+    setLogin(credentials);
+  };
+  const isOutdated = disconnectedAt !== undefined || silentSince !== undefined;
 
   const showLogin = useCallback(() => setShowsLogin(true), []);
   const onKeyDown = useCallback((event: KeyboardEvent): void => {
@@ -180,7 +199,7 @@ function App() {
     const name = Object.keys(VIEWS)[Number(key) - 1];
     if (name !== undefined) location.hash = `#/${name}`;
     else if (key === "/") find.current?.focus();
-    else if (key === "h") setMasked((was) => !was);
+    else if (key === "h") toggleMask();
     else if (key === "t") toggleTheme();
     else if (key === "?") help.current?.showModal();
     else return;
@@ -192,8 +211,7 @@ function App() {
   }, [onKeyDown]);
   const go = async (event: Event): Promise<void> => {
     event.preventDefault();
-    // A key that was copied from a terminal may have leading or trailing spaces.
-    const text = find.current!.value.trim();
+    const text = find.current!.value;
     if (text === "" || client === undefined) return;
     const from = location.hash;
     const address = await findAddress(client, text);
@@ -261,10 +279,12 @@ function App() {
           </p>
         )}
         {/* A member closes the connection of a user who takes long to log in. The login opens a new one. */}
-        {disconnectedAt !== undefined && !showsLogin && (
+        {isOutdated && !showsLogin && (
           <p class="banner" role="status">
-            No connection to {via?.name || "the member"}. Reconnecting.{" "}
-            {others.length > 0 && "The other members also serve the web UI:"}
+            {disconnectedAt !== undefined
+              ? `No connection to ${via?.name || "the member"}. Reconnecting.`
+              : `${via?.name || "The member"} has not responded since ${timeOfDay(silentSince!)}.`}{" "}
+            What you see may be stale. {others.length > 0 && "The other members also serve the web UI:"}
             {others.map(({ id, name, clientUrls }) => (
               <a key={String(id)} href={`${httpUrl(clientUrls[0]!)}/ui/${location.hash}`}>
                 {name}
@@ -273,7 +293,17 @@ function App() {
           </p>
         )}
         <ErrorBanner error={error} />
-        {showsLogin && <Login notify={setLogin} />}
+        {showsLogin && <Login isEtcd={served?.isEtcd === true} isPending={isLoggingIn} notify={logIn} />}
+        {longWrites.problems.length > 0 && !showsLogin && (
+          <div class="banner" role="alert">
+            {longWrites.problems.map((problem, i) => (
+              <p key={i}>{problem}</p>
+            ))}
+            <button type="button" onClick={longWrites.dismiss}>
+              Dismiss
+            </button>
+          </div>
+        )}
         {/* Anybody may log in next, so the views forget what they have read. Drafts are kept elsewhere. */}
         {showsLogin ? null : client === undefined || served === undefined ? (
           <p class="muted">Connecting …</p>
@@ -281,25 +311,33 @@ function App() {
           <SessionContext.Provider
             value={{
               ...served,
+              user,
               client,
               leader,
               disconnectedAt,
+              isOutdated,
               isStale: false,
               mayWrite,
+              readOnlyReason,
               isMasked,
               deletions,
+              knownQueues,
               showLogin,
             }}
           >
-            {view === "keys" ? (
-              <Keys address={rest} />
-            ) : view === "locks" ? (
-              <Locks />
-            ) : view === "changes" ? (
-              <Changes />
-            ) : (
-              <Cluster />
-            )}
+            <div class={isOutdated ? "stale" : undefined}>
+              {view === "keys" ? (
+                <Keys address={rest} />
+              ) : view === "locks" ? (
+                <Locks />
+              ) : view === "changes" ? (
+                <Changes />
+              ) : view === "queues" ? (
+                <Queues address={rest} />
+              ) : (
+                <Cluster />
+              )}
+            </div>
           </SessionContext.Provider>
         )}
       </main>
@@ -321,48 +359,6 @@ function App() {
   );
 }
 
-/** The credentials are only in memory, so a reload discards them. */
-function logOut(): void {
-  clearDrafts();
-  location.reload();
-}
-
-function Login({ notify }: { readonly notify: (login: readonly [string, string]) => void }) {
-  const [name, setName] = useState("");
-  const [password, setPassword] = useState("");
-  const logIn = (event: Event): void => {
-    event.preventDefault();
-    notify([name, password]);
-  };
-  return (
-    <form class="card login" onSubmit={logIn}>
-      <h1>Log in</h1>
-      <p class="muted">Authentication is enabled. Your user's permissions apply in the web UI.</p>
-      <label>
-        Name{" "}
-        <input
-          autocomplete="username"
-          required
-          value={name}
-          onInput={({ currentTarget }) => setName(currentTarget.value)}
-        />
-      </label>
-      <label>
-        Password{" "}
-        <input
-          type="password"
-          autocomplete="current-password"
-          value={password}
-          onInput={({ currentTarget }) => setPassword(currentTarget.value)}
-        />
-      </label>
-      <button type="submit" class="primary">
-        Log in
-      </button>
-    </form>
-  );
-}
-
 /** The logo. index.html has the same drawing, because the browser paints the header before it runs this script. */
 function Logo() {
   return (
@@ -375,4 +371,5 @@ function Logo() {
   );
 }
 
+guardAgainstDoubleClicks();
 render(<App />, document.body);

@@ -38,7 +38,7 @@ export async function ownRevisions(client: Client, isEtcd: boolean, signal: Abor
 async function firstOf(client: Client, last: number, signal: AbortSignal): Promise<number> {
   try {
     // No key has this prefix, so the member responds without reading keys.
-    await client.children(NO_KEY, { limit: 1, revision: 1, signal });
+    await client.children(NO_KEY, { limit: 1, revision: 1, serializable: true, signal });
     return 1;
   } catch (error) {
     // A real etcd rejects this request for users who may not read all keys.
@@ -46,7 +46,7 @@ async function firstOf(client: Client, last: number, signal: AbortSignal): Promi
     if (!StoreError.is(error, "COMPACTED")) throw error;
   }
   try {
-    await client.watch("\0", { startRevision: 1, signal }).next();
+    await client.watch("\0", { startRevision: 1, requireLeader: false, signal }).next();
   } catch (error) {
     if (StoreError.is(error, "COMPACTED")) return Number(error.details.compactRevision);
   }
@@ -79,7 +79,8 @@ export function useRevisions(): { readonly revisions: Revisions | undefined; rea
 
 export const StaleBanner = ({ shows = "its local data" }: { readonly shows?: string }) => (
   <p class="banner" role="status">
-    <b>Data may be stale.</b> This member cannot reach a quorum. You see {shows}, and writes are unavailable.
+    <b>Data may be stale.</b> This member cannot reach a quorum. You see {shows}, and writes are unavailable.{" "}
+    <a href="#/cluster">See what helps</a>
   </p>
 );
 

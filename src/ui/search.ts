@@ -3,7 +3,7 @@
  * busy for long.
  */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { EMPTY } from "../base/bytes.ts";
+import { decodeUtf8, EMPTY } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
 import { RETRY_MS, useSession } from "./session.tsx";
 import { keyName, NO_KEY } from "./text.ts";
@@ -22,6 +22,9 @@ export interface SearchResult {
   readonly error?: Error;
 }
 
+/** An accent is either a part of its letter, or a character of its own. Both look the same. */
+const folded = (text: string): string => text.toLowerCase().normalize("NFC");
+
 async function find(
   client: Client,
   part: string,
@@ -29,7 +32,7 @@ async function find(
   signal: AbortSignal,
   report: (found: SearchResult) => void,
 ): Promise<void> {
-  const wanted = part.toLowerCase();
+  const wanted = folded(part);
   const keys: Uint8Array[] = [];
   let scanned = 0;
   let startAfter: Uint8Array = EMPTY;
@@ -42,9 +45,10 @@ async function find(
       signal,
     });
     for (const { key } of page.entries) {
-      const name = keyName(key);
+      const text = decodeUtf8(key);
       // The tree already shows the keys with this prefix.
-      if (name.toLowerCase().includes(wanted) && !name.startsWith(part)) keys.push(key);
+      if (text.startsWith(part)) continue;
+      if (folded(text).includes(wanted) || keyName(key).includes(wanted)) keys.push(key);
     }
     scanned += page.entries.length;
     startAfter = page.entries.at(-1)?.key ?? startAfter;

@@ -1,10 +1,11 @@
 /** The web UI's connection to its member. It is open only while the tab is visible. */
 import { createContext } from "preact";
-import { useContext, useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { ALL_PREFIXES, bareMessageOf, type ErrorCode, StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { connectWithObserver } from "../client/connect-browser.ts";
 import type { ClientEvent } from "../client/events.ts";
+import type { RequestOptions } from "../client/kv.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
 import type { UiMode } from "../protocol/request-table.ts";
 import type { Deletions } from "./deletions.ts";
@@ -35,18 +36,26 @@ export interface ServerInfo {
 }
 
 export interface UiSession extends ServerInfo {
+  /** The user who has logged in, here or in `quorate ui`. */
+  readonly user: string | undefined;
   readonly client: Client;
   /** The leader as known to the member that serves the web UI. `undefined` if it knows none. */
   readonly leader: string | undefined;
-  /** When the connection was lost, as Unix time in milliseconds. The data shown may be stale. */
+  /** When the connection was lost, as Unix time in milliseconds. */
   readonly disconnectedAt: number | undefined;
+  /** The member is disconnected or does not respond, so the data shown may be stale. */
+  readonly isOutdated: boolean;
   /** The member has no leader. Its data may be stale, and writes are unavailable. */
   readonly isStale: boolean;
   /** Whether the user may write this key, or this whole range. Without a key: whether the user may write any key. */
   readonly mayWrite: (key?: Uint8Array, rangeEnd?: Uint8Array) => boolean;
+  /** Why `mayWrite` is false where it is. `undefined` while that is unknown, or if a banner says it. */
+  readonly readOnlyReason: string | undefined;
   /** Masks all values, for screen sharing. */
   readonly isMasked: boolean;
   readonly deletions: Deletions;
+  /** The addresses of the job queues that this user has seen. They stay in the list when their last worker stops. */
+  readonly knownQueues: Set<string>;
   /** Shows the login form. */
   readonly showLogin: () => void;
 }
@@ -89,14 +98,12 @@ export async function fetchServerInfo(): Promise<ServerInfo | "login"> {
 /**
  * The key ranges that a user may write. The member enforces permissions: the web UI only hides buttons that would fail.
  */
-export async function writableRangesOf(client: Client, name: string, signal: AbortSignal): Promise<readonly Span[]> {
+export async function writableRangesOf(client: Client, name: string, call: RequestOptions): Promise<readonly Span[]> {
   const everything = [spanOf(ZERO, ZERO)];
   try {
-    const { roles } = (await client.request({ kind: "userGet", name }, { signal })).result;
+    const { roles } = (await client.request({ kind: "userGet", name }, call)).result;
     if (roles.includes("root")) return everything;
-    const responses = await Promise.all(
-      roles.map((role) => client.request({ kind: "roleGet", name: role }, { signal })),
-    );
+    const responses = await Promise.all(roles.map((role) => client.request({ kind: "roleGet", name: role }, call)));
     const permissions = responses.flatMap(({ result }) => result.permissions).filter(({ type }) => type !== "read");
     return permissions.map(({ key, rangeEnd }) => spanOf(key, rangeEnd));
   } catch {
@@ -164,6 +171,32 @@ export function useQuery<T>(
     };
   }, [client, everyMs, refreshKey, ...inputs]);
   return state;
+}
+
+/** A signal that aborts when the component unmounts. */
+export function useUnmounted(): AbortSignal {
+  const [unmounted] = useState(() => new AbortController());
+  useEffect(() => () => unmounted.abort(), []);
+  return unmounted.signal;
+}
+
+/** The session of a view that can write. While the member has no leader, it offers no writes. */
+export function useStaleSession(isStale: boolean): UiSession {
+  const session = useSession();
+  return useMemo(
+    () => (isStale ? { ...session, isStale, mayWrite: () => false, readOnlyReason: undefined } : session),
+    [isStale, ...Object.values(session)],
+  );
+}
+
+/** Says why the buttons that would write this key or range are missing. */
+export function ReadOnlyNote({ name, rangeEnd }: { readonly name: Uint8Array; readonly rangeEnd?: Uint8Array }) {
+  const { mayWrite, readOnlyReason } = useSession();
+  return mayWrite(name, rangeEnd) || readOnlyReason === undefined ? null : (
+    <p class="muted small">
+      Read-only: <Prose text={readOnlyReason} />.
+    </p>
+  );
 }
 
 /** Retries `work` until it succeeds, and reports each error to `notify`. */

@@ -1,6 +1,6 @@
 /** Formats keys and values for display. They are untrusted input, so no function here trusts their bytes. */
 import { fromByteString, toByteString } from "../base/bytes.ts";
-import { isJson, prettyPrint } from "./json.ts";
+import { isJson, onOneLine, prettyPrint } from "./json.ts";
 
 /** The web UI shows at most this many bytes of a binary value. */
 export const MAX_SHOWN_BYTES = 4_096;
@@ -32,10 +32,16 @@ export function readable(bytes: Uint8Array): string | undefined {
 export const hex = (bytes: Uint8Array): string =>
   [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
 
-/** A key with line breaks or invisible characters could pass for another key, so it is shown as bytes. */
+const INVISIBLE = /[\t\n\r\p{Cf}]/u;
+
+/**
+ * A key with line breaks or invisible characters could pass for another key, so it is shown as bytes. Within an emoji,
+ * such a character changes the picture.
+ */
 export function keyName(key: Uint8Array): string {
   const text = readable(key);
-  return text === undefined || /[\t\n\r\p{Cf}]/u.test(text) ? `<${hex(key)}>` : text;
+  const isPlain = text !== undefined && (!INVISIBLE.test(text) || !INVISIBLE.test(text.replace(/\p{RGI_Emoji}/gv, "")));
+  return isPlain ? text : `<${hex(key)}>`;
 }
 
 /** Percent-encodes a key for the URL. Only ASCII letters, digits and `_./:-` stay. Each other byte becomes `%XX`. */
@@ -46,7 +52,7 @@ export const fromAddress = (text: string): Uint8Array =>
   fromByteString(text.replace(/%([0-9a-f]{2})/gi, (_, code: string) => String.fromCharCode(Number.parseInt(code, 16))));
 
 const SECRET = /pass(word|wd|phrase)|secret|token|credential|(api|private|access|encryption|signing)[-_ ]?key/i;
-const MASK = "••••••••";
+export const MASK = "••••••••";
 
 /** A password in a URL, such as `postgres://shop:secret@db`. Some applications write `:\/\/` in JSON. */
 const URL_PASSWORD = /(:(?:\\?\/){2}[^\s/:@"]*:)[^\s/"]+(?=@)/g;
@@ -55,8 +61,39 @@ const INLINE_SETTING = /(?<![\w-])([\w-]+=)[^\s&;,"']+/g;
 /** A line of a configuration file, such as `password: secret`. */
 const SETTING_LINE = /^([ \t]*["']?[\w.-]+["']?[ \t]*[:=][ \t]*).+$/gm;
 
+/** A field of JSON within other text, such as an error message. The text may end within the value. */
+const JSON_FIELD = /("[\w .-]{1,64}" ?: ?)(?:"[^"\\]*(?:\\.[^"\\]*)*"?|[\w.+-]+)/g;
+/** JSON in so many nested strings is searched for secrets. A deeper string that names a secret is masked as a whole. */
+const MAX_NESTING = 4;
+
 const maskIfSecret = (all: string, name: string): string => (SECRET.test(name) ? name + MASK : all);
-const masked = (text: string): string => text.replace(URL_PASSWORD, `$1${MASK}`).replace(INLINE_SETTING, maskIfSecret);
+const masked = (text: string): string =>
+  text.replace(URL_PASSWORD, `$1${MASK}`).replace(INLINE_SETTING, maskIfSecret).replace(JSON_FIELD, maskIfSecret);
+const mayHaveSecret = (text: string): boolean => SECRET.test(text) || masked(text) !== text;
+
+/** Pretty-prints valid JSON with its secrets masked. */
+function maskedJson(text: string, nesting: number): DisplayValue {
+  let isMasked = false;
+  const hide = (token: string, isName: boolean): string | undefined => {
+    const other = !isName ? maskedToken(token, nesting) : SECRET.test(token) ? `"${MASK}"` : token;
+    if (other === token) return undefined;
+    isMasked = true;
+    return other;
+  };
+  return { text: prettyPrint(text, hide), isMasked };
+}
+
+/** A string may contain JSON, as the data of a failed job does. */
+function maskedToken(token: string, nesting: number): string {
+  if (!token.startsWith('"') || !mayHaveSecret(token)) return token;
+  if (nesting === MAX_NESTING) return `"${MASK}"`;
+  const text: string = JSON.parse(token);
+  const inner = isJson(text) || isJsonString(text) ? maskedJson(text, nesting + 1) : undefined;
+  const safe = inner === undefined ? masked(text) : inner.isMasked ? onOneLine(inner.text, "") : text;
+  return safe === text ? token : JSON.stringify(safe);
+}
+
+const isJsonString = (text: string): boolean => text.startsWith('"') && isJson(`[${text}]`);
 
 export interface DisplayValue {
   readonly text: string;
@@ -81,17 +118,11 @@ function textOf(key: Uint8Array, value: Uint8Array, reveals: boolean): DisplayVa
     return { text: MASK, isMasked: true };
   }
   if (text === undefined) return { text: hex(value.subarray(0, MAX_SHOWN_BYTES)), isMasked: false };
-  const isSafe = reveals || (!SECRET.test(text) && masked(text) === text);
-  if (isSafe) return { text: isJson(text) ? prettyPrint(text) : text, isMasked: false };
-  if (isJson(text)) {
-    let isMasked = false;
-    const hide = (token: string, isName: boolean): string | undefined => {
-      const other = !isName ? masked(token) : SECRET.test(token) ? `"${MASK}"` : token;
-      if (other === token) return undefined;
-      isMasked = true;
-      return other;
-    };
-    return { text: prettyPrint(text, hide), isMasked };
+  if (reveals || !mayHaveSecret(text)) return { text: isJson(text) ? prettyPrint(text) : text, isMasked: false };
+  if (isJson(text)) return maskedJson(text, 0);
+  if (isJsonString(text)) {
+    const string = maskedJson(text, 0);
+    if (string.isMasked) return string;
   }
   const safe = masked(text).replace(SETTING_LINE, maskIfSecret);
   return { text: safe, isMasked: safe !== text };
@@ -104,6 +135,15 @@ export const formatCount = (count: number): string => String(count).replace(/\B(
 export function timeOfDay(time: number): string {
   const date = new Date(time);
   return [date.getHours(), date.getMinutes(), date.getSeconds()].map((n) => String(n).padStart(2, "0")).join(":");
+}
+
+/** For example 2027-01-09 14:05:09. */
+export function dateAndTime(time: number): string {
+  const date = new Date(time);
+  // A job may be due later than a `Date` can say.
+  if (Number.isNaN(date.getTime())) return NO_VALUE;
+  const day = [date.getFullYear(), date.getMonth() + 1, date.getDate()].map((n) => String(n).padStart(2, "0"));
+  return `${day.join("-")} ${timeOfDay(time)}`;
 }
 
 /** Truncates a text for one row of a table. */

@@ -1,5 +1,7 @@
 /** What a user does in the web UI. */
 import type { Locator, Page } from "playwright-core";
+import { expect } from "vitest";
+import { JobError, type Queue } from "../../src/index.ts";
 
 /** The address of a member's web UI. */
 export const uiOf = ({ clientUrl }: { readonly clientUrl?: string | undefined }): string =>
@@ -13,6 +15,18 @@ export const editor = (page: Page): Locator => page.getByRole("textbox", { name:
 export async function typeInto(field: Locator, text: string): Promise<void> {
   await field.press("ControlOrMeta+A");
   await field.page().keyboard.type(text);
+}
+
+/** Lets each job that is due fail for good. That causes process warnings. */
+export async function failAll(queue: Queue): Promise<void> {
+  const stop = new AbortController();
+  const fail = (): never => {
+    throw new JobError("the mail server said 550", { retry: false });
+  };
+  const working = queue.work(fail, { concurrency: 16, signal: stop.signal });
+  await expect.poll(() => queue.counts()).toMatchObject({ ready: 0, held: 0, running: 0 });
+  stop.abort();
+  await working;
 }
 
 /** Lets the views poll ten times a second. A script for `addInitScript`. */

@@ -127,6 +127,20 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       expect(await storedDrafts(page)).toBe("[]");
     });
 
+    test("after a logout", async () => {
+      const { node, root } = await memberWithAnn();
+      await root.put("payroll", "1");
+      const page = await browser.page();
+      await page.goto(`${uiOf(node)}#/keys/payroll`);
+      await logIn(page, "root");
+      await page.getByText("CLI command").click();
+      await page.getByText(/^quorate get payroll --endpoints \S+ --user root$/).waitFor();
+      await button(page, "Log out").click();
+      await logIn(page, "ann");
+      await page.getByRole("heading", { name: "The cluster is available." }).waitFor();
+      expect(page.url()).toBe(uiOf(node));
+    });
+
     test("after a reload, which keeps the drafts for their own user", async () => {
       const { node, root } = await memberWithAnn();
       await root.put("shop/price", "1");

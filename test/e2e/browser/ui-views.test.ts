@@ -1,13 +1,15 @@
 /** The views of the web UI say what is true, and show no value that they should hide. */
 import { execFileSync } from "node:child_process";
+import { hostname } from "node:os";
 import type { Page } from "playwright-core";
 import { beforeAll, describe, expect, test } from "vitest";
-import { type Node, op } from "../../../src/index.ts";
+import { acquireLock, acquireSemaphore, type Node, op } from "../../../src/index.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
 import { start } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { enableUsers, PASSWORD } from "../../support/users.ts";
 import { button, editor, FAST_POLLS, typeInto, uiOf } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
@@ -65,6 +67,10 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await button(page, "Show later changes").click();
     await page.getByRole("link", { name: "later", exact: true }).waitFor();
     expect(await button(page, "Show later changes").count()).toBe(0);
+    await page.getByText(`The list ends at revision ${header.revision + 1}, the newest at`).waitFor();
+    await client.put("latest", "1");
+    await button(page, "Refresh").click();
+    await page.getByRole("link", { name: "latest" }).waitFor();
   });
 
   describe("the field for a time", () => {
@@ -187,6 +193,58 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await other.close({ transferLeadership: false });
     await page.getByText("Data may be stale.").waitFor();
     await page.locator(".stale").getByRole("heading", { name: "job" }).waitFor();
+  });
+
+  test("`h` outlasts a reload, and hides neither the process nor the weight of a holder", async () => {
+    const node = await memberWith("price");
+    await acquireLock(node.client(), "locks/token-refresh");
+    await acquireSemaphore(node.client(), "api", 10, { weight: 8 });
+    const page = await open(node, "locks");
+    const holders = () => page.locator(".holder > span:nth-child(2)").allInnerTexts();
+    const expected = [`${process.pid}@${hostname()} weight 8`, `${process.pid}@${hostname()}`];
+    await expect.poll(holders).toEqual(expected);
+    await page.keyboard.press("h");
+    await page.getByText("values hidden").waitFor();
+    await page.reload();
+    await expect.poll(holders).toEqual(expected);
+    await page.evaluate('location.hash = "#/keys/price"');
+    await page.getByText("Press h to show or edit values.").waitFor();
+    expect(await page.locator("main").textContent()).not.toContain("precious");
+  });
+
+  test("without a quorum, a user logs in at once, and sees the advice and that the lag is unknown", async () => {
+    const [own, other] = await twoMembers();
+    await enableUsers(own.client());
+    await other.close({ transferLeadership: false });
+    const hasLeader = async () => (await own.client().stats()).members.some(({ now }) => now?.hasLeader === 1);
+    await expect.poll(hasLeader).toBe(false);
+    const page = await open(own, "cluster");
+    await page.getByText("Authentication is enabled.").waitFor();
+    // The form has focused the name.
+    await page.keyboard.type("root");
+    await typeInto(page.getByLabel("Password"), "wrong\n");
+    await page.getByText("No response yet. The cluster may have no quorum.").waitFor();
+    await typeInto(page.getByLabel("Password"), `${PASSWORD}\n`);
+    await page.getByRole("heading", { name: "writes are unavailable" }).waitFor();
+    await page.getByRole("img", { name: "unreachable, lag unknown" }).waitFor();
+    expect(await page.locator(".members").textContent()).not.toContain("behind");
+    expect(await page.locator(".lag-bar span").count()).toBe(0);
+  });
+
+  test("a name is found and shown as text, whatever its emoji, accents and spaces, and the root is no folder", async () => {
+    const [team, resume] = ["e/👨‍💻 team", "e/résumé".normalize("NFD")];
+    const page = await open(await memberWith(team, resume, " padded ", "padded"), "keys/*");
+    await page.getByText("All keys of the store.").waitFor();
+    expect(await button(page, "Delete this folder").count()).toBe(0);
+    for (const [text, key] of [
+      ["team", team],
+      ["résumé".normalize("NFC"), resume],
+    ] as const) {
+      await page.getByRole("searchbox").fill(text);
+      await expect.poll(() => page.locator(".tree .key").allTextContents()).toEqual([key]);
+    }
+    await typeInto(page.getByRole("textbox", { name: "Go to a key" }), " padded \n");
+    await page.waitForURL(/#\/keys\/%20padded%20$/);
   });
 
   test("search results follow changes", async () => {

@@ -17,6 +17,7 @@ import {
   connect,
   type Node,
   op,
+  Queue,
   withLeadership,
 } from "../../../src/index.ts";
 import { decodeRequest } from "../../../src/protocol/codec.ts";
@@ -34,6 +35,8 @@ import { listen } from "../../support/listen.ts";
 import { openNode } from "../../support/node.ts";
 import { cpuSeconds } from "../../support/process-stats.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
+import { processWarnings } from "../../support/warnings.ts";
+import { failAll } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
 requireBrowser();
@@ -584,6 +587,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     await page.getByRole("treeitem", { name: "price" }).nth(1).waitFor();
     await page.getByRole("treeitem", { name: "price" }).first().click();
     await page.getByText("version 1").waitFor();
+    await page.getByText("Read-only: the user amy has no permission to write here.").waitFor();
     for (const name of ["Edit", "Delete", "Delete this folder"])
       expect(await page.getByRole("button", { name }).count()).toBe(0);
     expect(await page.getByRole("treeitem", { name: "hidden" }).count()).toBe(0);
@@ -921,10 +925,15 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     ["dark", 390],
   ] as const;
   test("every view passes axe and is not clipped, in light and dark, wide and narrow", async () => {
+    processWarnings();
     const { node, client } = await member();
     await client.put("shop/config/checkout", '{"enabled":true,"apiKey":"sk"}');
     await client.put("shop/config/checkout", '{"enabled":false,"apiKey":"sk"}');
     await acquireLock(client, "jobs/nightly");
+    const queue = new Queue(client, "queues/mail");
+    await queue.add({ to: "ada@example.org" }, { id: "invoice-7", group: "ada" });
+    await failAll(queue);
+    await queue.add({ to: "bob@example.org" });
     for (const [colorScheme, width] of LOOKS) {
       const page = await open(node, "cluster", { colorScheme, viewport: { width, height: 900 } });
       await page.evaluate(axe.source);
@@ -933,6 +942,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
         ["keys/shop/config/checkout", "Show secrets"],
         ["locks", "jobs/nightly"],
         ["changes", "jobs/nightly"],
+        ["queues/queues/mail", "ada@example.org"],
+        ["queues/queues/mail?job=invoice-7", "Remove"],
+        ["queues", "No worker."],
       ] as const) {
         await page.evaluate(`location.hash = "#/${part}"`);
         await page.getByText(sign).first().waitFor();

@@ -1,7 +1,7 @@
 /** The web UI shows values as they are stored, and masks secrets. */
 import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import { displayValue } from "../../../src/ui/text.ts";
+import { displayValue, keyName } from "../../../src/ui/text.ts";
 
 describe("a JSON value", () => {
   const lines = (json: string): string[] => displayValue(encodeUtf8("a"), encodeUtf8(json)).text.split("\n");
@@ -34,10 +34,28 @@ describe("a JSON value", () => {
     expect(among).toEqual({ text: '[\n  "host=db password=•••••••• port=1"\n]', isMasked: true });
   });
 
-  test.each(["x", " ", "\n", "a=", "://a:", '"'])("renders a megabyte of %j quickly", (part) => {
+  test.each([
+    '{"password":"hunter2","to":"ada"}',
+    '"password=hunter2 ada"',
+    'status 400 for ada: {"token": "hunter2',
+    JSON.stringify({ body: JSON.stringify({ to: "ada", apiKey: ["hunter2"] }) }),
+  ])("masks the secret in %s, also within a string", (inner) => {
+    for (const value of [inner, JSON.stringify(inner), JSON.stringify({ data: inner })]) {
+      const { text, isMasked } = displayValue(encodeUtf8("a"), encodeUtf8(value));
+      expect({ isMasked, text }).toEqual({ isMasked: true, text: expect.stringContaining("ada") });
+      expect(text).not.toContain("hunter2");
+    }
+  });
+
+  test.each(["x", " ", "\n", "a=", "://a:", '"', '"a":', '"a":"\\'])("renders a megabyte of %j quickly", (part) => {
     const value = encodeUtf8(part.repeat(1_000_000 / part.length));
     const before = process.cpuUsage();
     displayValue(encodeUtf8("a"), value);
     expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
   });
+});
+
+test("a joiner is text only within an emoji", () => {
+  expect(keyName(encodeUtf8("👨\u200d💻 team"))).toBe("👨\u200d💻 team");
+  expect(keyName(encodeUtf8("a\u200db"))).toBe("<61 e2 80 8d 62>");
 });

@@ -1,0 +1,25 @@
+import { useState } from "preact/hooks";
+
+/** A field for a name or an id, which leads to its page. */
+export function OpenForm({ label, linkOf }: { readonly label: string; readonly linkOf: (text: string) => string }) {
+  const [text, setText] = useState("");
+  const open = (event: Event): void => {
+    event.preventDefault();
+    location.hash = linkOf(text);
+  };
+  return (
+    <form class="open-form" onSubmit={open}>
+      <input
+        class="mono"
+        required
+        autocomplete="off"
+        autocapitalize="none"
+        placeholder={label}
+        aria-label={label}
+        value={text}
+        onInput={({ currentTarget }) => setText(currentTarget.value)}
+      />
+      <button type="submit">Open</button>
+    </form>
+  );
+}
