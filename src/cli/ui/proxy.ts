@@ -11,11 +11,14 @@ import { detectServer } from "../../embed/connect-etcd.ts";
 import { type ClientTls, openClientTls } from "../../embed/tls.ts";
 import { silent } from "../../platform/log.ts";
 import { loadUi } from "../../platform/node/ui-assets.ts";
+import { UI_MODES, type UiMode } from "../../protocol/request-table.ts";
+import { httpUrl } from "../../protocol/urls.ts";
 import { UiEndpoint } from "../../server/listeners/ui.ts";
 import { ClientListener } from "../../server/listeners/websocket.ts";
 import { FROM_CLIENT, FrameWriter } from "../../transport/client-wire.ts";
 import { type HttpExchange, sendResponse, textResponse } from "../../transport/http-exchange.ts";
 import type { Connection, Listener } from "../../transport/network.ts";
+import { getHeaders } from "../../transport/node/http-get.ts";
 import type { Tls } from "../../transport/node/tls.ts";
 import { WebSocketNetwork } from "../../transport/node/websocket.ts";
 import { EtcdUiBackend } from "./etcd-adapter.ts";
@@ -65,18 +68,17 @@ async function listen(options: UiProxyOptions, isAllowedPath: (path: string) => 
   const here = { members: () => [], userName: () => undefined, log: silent };
   const isEtcd = await isEtcdCluster(endpoints, tls, dialTimeoutMs);
   const user = login?.username;
-  const uiEndpoint = new UiEndpoint(here, {
-    ui: "edit",
-    listenClientUrl: url,
-    loadUi,
-    isEtcd,
-    user,
-    isAllowedPath,
-    endpoints,
-  });
-  const onRequest = (exchange: HttpExchange): void => {
-    if (!uiEndpoint.serve(exchange)) sendResponse(exchange, textResponse(404, "not found\n"));
+  const endpointIn = (ui: UiMode): UiEndpoint =>
+    new UiEndpoint(here, { ui, listenClientUrl: url, loadUi, isEtcd, user, isAllowedPath, endpoints });
+  const uiEndpoint = endpointIn("edit");
+  const byMode = new Map(UI_MODES.map((mode) => [mode, endpointIn(mode)]));
+  const respond = async (exchange: HttpExchange): Promise<void> => {
+    // With HEAD, the page asks what it may do. It then offers no button that the member would reject.
+    const asksMode = !isEtcd && exchange.request.method === "HEAD";
+    const mode = asksMode ? await modeOf(sockets, tls, dialTimeoutMs) : "edit";
+    if (!byMode.get(mode)!.serve(exchange)) sendResponse(exchange, textResponse(404, "not found\n"));
   };
+  const onRequest = (exchange: HttpExchange): void => void respond(exchange);
   if (isEtcd) {
     const host = await EtcdUiBackend.open({ endpoints, tls, dialTimeoutMs, login });
     const options = { network, url, allowedOrigins: [], maxFrameBytes: MAX_FRAME_BYTES, page: uiEndpoint, onRequest };
@@ -138,6 +140,16 @@ async function listen(options: UiProxyOptions, isAllowedPath: (path: string) => 
     onConnection: (browser) => void bridge(browser),
     onRequest,
   });
+}
+
+/** The mode of the first member that responds, to which the page's connection goes too. The member enforces it, so the fallback is safe. */
+async function modeOf(sockets: readonly string[], tls: Tls | undefined, timeoutMs: number): Promise<UiMode> {
+  for (const socket of sockets) {
+    const headers = await getHeaders(new URL(".", httpUrl(socket)).href, { timeoutMs, tls }).catch(() => undefined);
+    const mode = UI_MODES.find((each) => each === headers?.["quorate-ui"]);
+    if (mode !== undefined) return mode;
+  }
+  return "edit";
 }
 
 function loginFrame(token: string): Uint8Array {

@@ -1,4 +1,4 @@
-import { type IncomingMessage, Agent as PlainAgent, get as plainGet } from "node:http";
+import { type IncomingHttpHeaders, type IncomingMessage, Agent as PlainAgent, get as plainGet } from "node:http";
 import { type RequestOptions, Agent as SecureAgent, get as secureGet } from "node:https";
 import { urlToHttpOptions } from "node:url";
 import { onceAborted } from "../../base/abort.ts";
@@ -13,16 +13,29 @@ const clock = new NodeClock();
 const BODY_BYTES_MAX = 64 << 10;
 
 /** Fetches a short text. Rejects if there is no response within `timeoutMs`, and for every status other than 200. */
-export async function get(url: string, { timeoutMs, signal, tls }: Http2DialOptions): Promise<string> {
+export function get(url: string, options: Http2DialOptions): Promise<string> {
+  return request(url, options, textOf);
+}
+
+/** Fetches only the headers, whatever the status is. Rejects if there is no response within `timeoutMs`. */
+export function getHeaders(url: string, options: Http2DialOptions): Promise<IncomingHttpHeaders> {
+  return request(url, options, async (response) => response.destroy().headers);
+}
+
+async function request<T>(
+  url: string,
+  { timeoutMs, signal, tls }: Http2DialOptions,
+  read: (response: IncomingMessage) => Promise<T>,
+): Promise<T> {
   const stop = new AbortController();
   // The deadline is for the whole request.
   const timer = pauseAwareTimeout(clock, timeoutMs, () => stop.abort(new Error(`no response within ${timeoutMs} ms`)));
   const forget = onceAborted(signal, () => stop.abort(new Error("cancelled")));
   try {
-    const text = await textOf(await send(new URL(url), tls, stop.signal));
+    const result = await read(await send(new URL(url), tls, stop.signal));
     // A body without a length ends when its socket closes, also after an abort.
     stop.signal.throwIfAborted();
-    return text;
+    return result;
   } catch (error) {
     throw stop.signal.reason ?? error;
   } finally {

@@ -7,6 +7,7 @@ import { acquireLock, Queue } from "../../../src/index.ts";
 import { prefixEnd } from "../../../src/protocol/range.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
+import { start } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 import { failedOf, upTo } from "../../support/queues.ts";
 import { describeEachStore, type Store } from "../../support/ui-stores.ts";
@@ -156,12 +157,14 @@ describeEachStore((begin) => {
 });
 
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
-  test("the buttons follow the UI's mode", async () => {
+  test("the buttons follow the member's mode, also through `quorate ui`", async () => {
     const node = await openNode({ ui: "read" });
     const queue = new Queue(node.client(), "mail");
     await queue.add(1, { id: "first" });
     await failAll(queue);
-    const page = await open({ ui: uiOf(node) }, "queues/mail");
+    const proxy = start(["ui", "--port", "0", "--endpoints", node.clientUrl!]);
+    await proxy.until(({ stdout }) => stdout.includes("\n"));
+    const page = await open({ ui: proxy.stdout.trim() }, "queues/mail");
     const note = page.getByText("Read-only: the member's setting ui is read.");
     await note.waitFor();
     expect(await page.getByRole("button", { name: /Retry|Remove/ }).count()).toBe(0);
