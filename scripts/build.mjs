@@ -181,8 +181,8 @@ async function bundle() {
 /** The web UI (`/ui/`) as one page with its scripts and style, and the content security policy that allows only these. */
 function page(start, main) {
   const source = (name) => readFileSync(join(root, "src/ui", name), "utf8");
-  // Browsers hash the text with their own line ends, and a clone on Windows may have others.
-  const style = source("style.css").replaceAll("\r\n", "\n");
+  // Browsers hash the text with their own line ends. The minified text is the same in a clone on Windows.
+  const style = require("esbuild").transformSync(source("style.css"), { loader: "css", minify: true }).code;
   const html = source("index.html")
     .replace("<style>", (tag) => tag + style)
     .replace('<script type="later">', (tag) => tag + main)

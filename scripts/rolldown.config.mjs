@@ -119,7 +119,34 @@ export const CLIENTS = [
   forBrowsers("src/browser.ts", { entryFileNames: "client.node.mjs", minify: false }),
 ];
 
-/** The two scripts of the web UI. */
-export const UI = ["src/ui/start.ts", "src/ui/main.tsx"].map((input) =>
-  forBrowsers(input, { format: "iife", strict: true, comments: false }),
-);
+const withoutWorker = {
+  name: "without the worker of a job queue",
+  resolveId: (source, importer) =>
+    source === "./worker.ts" && importer === at("src/concurrency/queue/queue.ts")
+      ? at("src/ui/queues/no-worker.ts")
+      : null,
+};
+
+/** The compiler has checked all calls of the web UI. So the bundler may drop the client's checks of options, and their schemas. */
+const withoutOptionChecks = {
+  name: "without the checks of options",
+  transform: (code, id) =>
+    id === at("src/base/validate.ts")
+      ? code.replace(/^export function (check|object|oneOf|schema)\b/gm, "/* @__NO_SIDE_EFFECTS__ */ $&")
+      : null,
+};
+
+/** The two scripts of the web UI. The whole page must stay below 100 KB, compressed. */
+export const UI = ["src/ui/start.ts", "src/ui/main.tsx"].map((input) => {
+  const options = forBrowsers(input, { format: "iife", strict: true, comments: false });
+  // These calls are shorter than those of the automatic runtime.
+  const jsx = { runtime: "classic", pragma: "createElement", pragmaFrag: "Fragment" };
+  const inject = { createElement: ["preact", "createElement"], Fragment: ["preact", "Fragment"] };
+  return {
+    ...options,
+    transform: { ...options.transform, jsx, inject },
+    plugins: [withoutWorker, withoutOptionChecks],
+    // The page imports no module only for its side effects.
+    treeshake: { moduleSideEffects: false },
+  };
+});

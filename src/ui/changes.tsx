@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { WatchEvent } from "../client/watch.ts";
-import { linkTo, useQueryParam } from "./location.ts";
+import { integerOf, linkTo, useQueryParam } from "./location.ts";
 import { latestChanges, readChanges } from "./past-changes.ts";
 import { ownRevisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
@@ -28,10 +28,10 @@ interface ChangeRow extends WatchEvent {
 export function Changes() {
   const [prefix, setPrefix] = useQueryParam("find");
   const [at] = useQueryParam("at");
-  const until = Number(useQueryParam("until")[0]) || undefined;
+  const until = integerOf(useQueryParam("until")[0]);
   const { revisions, error } = useRevisions();
   const { samples = [], isStale = false } = revisions ?? {};
-  const first = Number(at) || undefined;
+  const first = integerOf(at);
   const go = (to?: number): void => location.replace(linkTo("changes", { find: prefix, at: to?.toString() }));
   return (
     <>

@@ -5,7 +5,7 @@ import type { Client } from "../client/client.ts";
 import { type Deletion, isRunning, needsAttention } from "./deletions.ts";
 import { Folder, PastFolder } from "./folder.tsx";
 import { KeyView } from "./key.tsx";
-import { goToKey, useQueryParam } from "./location.ts";
+import { goToKey, integerOf, useQueryParam } from "./location.ts";
 import { type Revisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { type SearchResult, useSearch } from "./search.ts";
@@ -120,7 +120,7 @@ export function Keys({ address }: { readonly address: string }) {
   /** The slider's position while the user drags it. */
   const [dragged, setDragged] = useState<number>();
   // A revision in the URL counts as past even while it is the newest. Otherwise the next write would switch the view.
-  const past = dragged === undefined ? Number(at) || undefined : dragged === revisions?.last ? undefined : dragged;
+  const past = dragged === undefined ? integerOf(at) : dragged === revisions?.last ? undefined : dragged;
   /** The message about the last restore. After a restore, the view returns to the current revision. */
   const [notice, setNotice] = useState("");
   useEffect(() => setNotice(""), [address]);

@@ -32,6 +32,12 @@ export function useQueryParam(name: string): readonly [string, (value: string) =
   return [queryParams().get(name) ?? "", choose];
 }
 
+/** The revision or the time in a query parameter. `undefined` if it is absent, or no positive integer. */
+export function integerOf(param: string): number | undefined {
+  const number = Number(param);
+  return Number.isSafeInteger(number) && number > 0 ? number : undefined;
+}
+
 /** The URL fragment of a view, with the parameters that have a value. */
 export function linkTo(path: string, params: Readonly<Record<string, string | undefined>> = {}): string {
   const query = String(

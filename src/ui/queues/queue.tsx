@@ -1,6 +1,6 @@
 /** The page of one queue: its counts and workers, and below them the jobs of a state, or one job. */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { linkTo, useQueryParam } from "../location.ts";
+import { integerOf, linkTo, useQueryParam } from "../location.ts";
 import { ErrorBanner, useFocus, useQuery, useSession } from "../session.tsx";
 import { formatCount, fromAddress, keyName, truncate } from "../text.ts";
 import { AllFailed } from "./all-failed.tsx";
@@ -80,7 +80,7 @@ export function QueuePage({ address }: { readonly address: string }) {
           key={`${failed} ${id}`}
           address={address}
           id={id}
-          failedAt={failed === "" ? undefined : Number(failed)}
+          failedAt={integerOf(failed)}
           hasFailedJobs={counts.failed > 0}
           changes={changes}
           changed={changed}
