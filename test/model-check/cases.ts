@@ -233,8 +233,8 @@ export const CASES: readonly Case[] = [
   {
     name: "leases/handover-renew",
     what: "a renewal around a handover, whose transfer may fail",
-    model: leases({ seconds: 4, prepare: 1, renew: 1, elect: 1 }, HANDOVERS),
-    worlds: 48_829,
+    model: leases({ seconds: 5, prepare: 1, renew: 1, elect: 1 }, HANDOVERS),
+    worlds: 62_644,
     long: true,
   },
   {
