@@ -1,5 +1,4 @@
 /** The key-values of any result as pages: those of a range, of a delete, and of each of these in a transaction. */
-import type { Revision } from "../base/ids.ts";
 import { readKeyValue } from "./common-messages.ts";
 import type { KeyValue } from "./key-value.ts";
 import { MsgpackReader } from "./msgpack.ts";
@@ -24,20 +23,13 @@ export function writtenPages(pages: readonly Page[]): WrittenPages {
   return { count, bytes: pages.reduce((sum, { size }) => sum + size, 0), pages };
 }
 
-/** The result of a range. The channel that sends it frees its pages. Callers within the member read `kvs` instead. */
-export class PagedRange implements RangeResult {
-  readonly kind = "range";
-  readonly revision: Revision;
-  readonly more: boolean;
-  readonly count: number;
+/** The list of a `ListResult`. The channel that sends it frees its pages. Callers within the member read its key-values instead. */
+export class PagedList {
   /** Undefined once they are decoded: the key-values are views, so no channel may free the pages. */
   #written: WrittenPages | undefined;
   #kvs: readonly KeyValue[] = [];
 
-  constructor(revision: Revision, written: WrittenPages, more: boolean, count: number) {
-    this.revision = revision;
-    this.more = more;
-    this.count = count;
+  constructor(written: WrittenPages) {
     this.#written = written;
   }
 
@@ -49,6 +41,10 @@ export class PagedRange implements RangeResult {
     if (this.#written !== undefined) this.#kvs = viewsOf(this.#written.pages);
     this.#written = undefined;
     return this.#kvs;
+  }
+
+  get prevKvs(): readonly KeyValue[] {
+    return this.kvs;
   }
 }
 
@@ -63,7 +59,7 @@ export function viewsOf(pages: Iterable<Page>): KeyValue[] {
 
 export function writtenIn(result: Result): WrittenPages | undefined {
   // Not `instanceof`, which would put the class into each client's bundle.
-  return (result as Partial<PagedRange>).written;
+  return (result as Partial<PagedList>).written;
 }
 
 export function keyValuesOf(list: ListResult): readonly KeyValue[] {

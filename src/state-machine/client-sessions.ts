@@ -430,9 +430,9 @@ function operationOf(
   };
 }
 
-/** Each key-value takes at least a byte. To measure 100,000 of them would block the event loop. */
+/** Each key-value takes at least 8 bytes. To decode and measure thousands of them would block the event loop. */
 function isCacheable(result: Result): boolean {
-  return countIn(result) <= RESULT_BYTES_MAX && resultSize(result) <= RESULT_BYTES_MAX;
+  return 8 * countIn(result) <= RESULT_BYTES_MAX && resultSize(result) <= RESULT_BYTES_MAX;
 }
 
 /** Whether the result is that of a put, and has nothing but the revision. */

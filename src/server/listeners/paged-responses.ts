@@ -38,7 +38,7 @@ export class PagedResponses {
   readonly #options: PagedResponsesOptions;
   readonly #window: ResultWindow;
   readonly #queued = new Map<number, Queued>();
-  /** The reads that wait, oldest first, with the size of the result that they have dropped. */
+  /** The reads that wait, oldest first, with the cost of the result that they have dropped. */
   readonly #line = new Map<RepeatableRead, number>();
   /** The read that has left the line, until it has its result. */
   #restarted: RepeatableRead | undefined;
@@ -67,9 +67,9 @@ export class PagedResponses {
       return false;
     }
     if (read.restart === undefined || response === undefined || !isLong(response.result)) return false;
-    const bytes = bytesIn(response.result);
-    if (this.#line.size === 0 && this.#restarted === undefined && this.#hasRoom(bytes)) return false;
-    this.#line.set(read, bytes);
+    const cost = resultCost(response.result);
+    if (this.#line.size === 0 && this.#restarted === undefined && this.#hasRoom(cost)) return false;
+    this.#line.set(read, cost);
     return true;
   }
 
@@ -126,9 +126,9 @@ export class PagedResponses {
     this.#advanceLine();
   }
 
-  #hasRoom(bytes: number): boolean {
+  #hasRoom(cost: number): boolean {
     const { queuedBytesMax, account } = this.#options;
-    return this.#queued.size === 0 || (this.queuedBytes <= queuedBytesMax && account.hasCapacity(bytes));
+    return this.#queued.size === 0 || (this.queuedBytes <= queuedBytesMax && account.hasCapacity(cost));
   }
 
   /** In a later iteration, so that the result of the last read is queued by then. */

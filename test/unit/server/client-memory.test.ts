@@ -5,7 +5,7 @@ import { connect, Socket } from "node:net";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { WebSocket } from "ws";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
-import type { Node } from "../../../src/index.ts";
+import { type Node, op } from "../../../src/index.ts";
 import { readRange } from "../../../src/kv/range.ts";
 import { ResultLimit } from "../../../src/kv/result-limit.ts";
 import { runSlice } from "../../../src/kv/time-slicing.ts";
@@ -144,6 +144,30 @@ test("a response above the budget is rejected in every protocol, and its memory 
     await (await post(node, "/kv/range", { key: btoa("a") })).json();
   }
 });
+
+test.each(["quorate", "etcd"] as const)(
+  "a long result of short keys does not close its connection (%s)",
+  async (protocol) => {
+    const node = await openNode({ maxClientMemoryBytes: 1 << 20 });
+    const keys = Array.from({ length: 4_000 }, (_, i) => `${1_000 + i}`);
+    for (let i = 0; i < keys.length; i += 100) {
+      const puts = keys.slice(i, i + 100).map((key) => op.put(key, ""));
+      await node
+        .client()
+        .txn()
+        .then(...puts)
+        .commit();
+    }
+    const client = await openClient({ endpoints: [httpUrl(node.clientUrl!)], protocol });
+    const [all, sort] = [{ prefix: true }, { by: "mod" }] as const;
+    expect((await client.get("", { ...all, sort })).kvs.map((kv) => kv.keyText())).toEqual(keys);
+    // This result consists of objects, which take more than the budget.
+    await expect(client.get("", { ...all, sort, limit: keys.length })).rejects.toMatchObject({
+      code: "TOO_MANY_REQUESTS",
+    });
+    expect((await client.delete("", { ...all, prevKv: true })).prevKvs.map((kv) => kv.keyText())).toEqual(keys);
+  },
+);
 
 test("lease keep-alives pass while the budget rejects other requests", async () => {
   const node = await openNode({ maxClientMemoryBytes: 64 << 10 });

@@ -1,6 +1,7 @@
-/** Sorts the key-values in pages by their values. It finds only their order, so that the result is not in memory twice. */
+/** Sorts the key-values in pages. It finds only their order, so that the result is not in memory twice. */
 import { type WrittenPages, writtenPages } from "../protocol/paged-results.ts";
 import { type Page, PageCursor, PageWriter } from "../protocol/pages.ts";
+import type { RangeRequest, SortTarget } from "../protocol/requests.ts";
 import { radixSort } from "./record-list.ts";
 import { type Budget, type Slices, sortInSlices } from "./time-slicing.ts";
 
@@ -10,43 +11,46 @@ const [PAGE, START, END, VALUE_AT, VALUE_LENGTH, ROW] = [0, 1, 2, 3, 4, 5];
 const POSITIONS_PER_STEP = 8;
 const BYTES_PER_STEP = 512;
 
-/** The sort is stable. Each sorted page is written only when it is needed. */
-export function* sortedByValue(pages: readonly Page[], sign: 1 | -1, budget: Budget): Slices<WrittenPages> {
+/** `pages` are in key order, and the sort is stable. Each sorted page is written only when it is needed. */
+export function* sortedPages(pages: readonly Page[], request: RangeRequest, budget: Budget): Slices<WrittenPages> {
   const { count, bytes } = writtenPages(pages);
-  const sort = new ValueSort(pages, count, sign, budget);
+  const sort = new PageSort(pages, count, request, budget);
   const order = yield* sort.order();
   return { count, bytes, pages: { [Symbol.iterator]: () => sort.pages(order) } };
 }
 
-class ValueSort {
+class PageSort {
   readonly #pages: readonly Uint8Array[];
+  readonly #target: SortTarget;
   readonly #sign: 1 | -1;
   readonly #budget: Budget;
   readonly #rows: Int32Array;
   readonly #positions: number[] = [];
+  readonly #ranks: number[] = [];
   /** The length of the prefix that all values share. */
   #shared = Infinity;
 
-  constructor(pages: readonly Page[], count: number, sign: 1 | -1, budget: Budget) {
+  constructor(pages: readonly Page[], count: number, { sortTarget = "key", sortOrder }: RangeRequest, budget: Budget) {
     this.#pages = pages.map(({ keyValues }) => keyValues);
-    this.#sign = sign;
+    this.#target = sortTarget;
+    this.#sign = sortOrder === "descend" ? -1 : 1;
     this.#budget = budget;
     this.#rows = new Int32Array(ROW * count);
   }
 
-  /** Sorts by a number for each value, and compares the values themselves only if their numbers are equal. */
+  /** Sorts by a number for each key-value. A sort by value compares the values themselves only if their numbers are equal. */
   *order(): Slices<readonly number[]> {
-    const budget = this.#budget;
+    const [budget, ranks] = [this.#budget, this.#ranks];
     for (let page = 0; page < this.#pages.length; page++) {
       this.#addRows(page);
       if (budget.left <= 0) yield;
     }
     const { length } = this.#positions;
-    const ranks: number[] = [];
     while (ranks.length < length) {
       if (ranks.push(this.#rankOf(ranks.length)) % POSITIONS_PER_STEP === 0 && --budget.left <= 0) yield;
     }
     const order = yield* radixSort(ranks, this.#positions, budget);
+    if (this.#target !== "value") return order;
     for (let from = 0, end = 1; end <= length; end++) {
       if (end % POSITIONS_PER_STEP === 0 && --budget.left <= 0) yield;
       if (end < length && ranks[order[end]!] === ranks[order[from]!]) continue;
@@ -70,7 +74,7 @@ class ValueSort {
   }
 
   #addRows(page: number): void {
-    const rows = this.#rows;
+    const [rows, target] = [this.#rows, this.#target];
     const first = this.#pages[0]!;
     for (const kv = new PageCursor(this.#pages[page]!); kv.next();) {
       const row = ROW * (this.#positions.push(this.#positions.length) - 1);
@@ -79,7 +83,9 @@ class ValueSort {
       rows[row + END] = kv.end;
       rows[row + VALUE_AT] = kv.valueAt;
       rows[row + VALUE_LENGTH] = kv.valueLength;
-      const most = Math.min(this.#shared, kv.valueLength);
+      if (target !== "value")
+        this.#ranks.push(this.#sign * (target === "key" ? row : kv[target === "mod" ? "main" : target]));
+      const most = target === "value" ? Math.min(this.#shared, kv.valueLength) : 0;
       let shared = 0;
       while (shared < most && kv.bytes[kv.valueAt + shared] === first[rows[VALUE_AT]! + shared]) shared++;
       this.#shared = shared;
