@@ -47,7 +47,7 @@ export class PagedResponses {
 
   constructor(options: PagedResponsesOptions) {
     this.#options = options;
-    this.#window = new ResultWindow(options.windowBytes);
+    this.#window = new ResultWindow(options.windowBytes, options.clock);
   }
 
   /** The bytes of the pages on their way. */

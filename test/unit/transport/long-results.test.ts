@@ -17,6 +17,7 @@ import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts"
 import { CONVERTED_AT_ONCE_MAX, SlicedDecoder, UNDECODED_BYTES_MAX } from "../../../src/transport/long-results.ts";
 import { PAGE_WINDOW_BYTES, PageDecoder } from "../../../src/transport/page-decoder.ts";
 import { PortChannels, type ToListener } from "../../../src/transport/port-channel.ts";
+import { ResultWindow } from "../../../src/transport/result-window.ts";
 import { Rig, type RigOptions, responseOf, STAMP } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
 
@@ -168,6 +169,15 @@ describe("over a WebSocket", () => {
     });
     await rig.settle(channel.closed);
   });
+});
+
+test("a window fills over several iterations of the event loop", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const window = new ResultWindow(PAGE_WINDOW_BYTES, world.clock);
+  window.send({ result: HUGE, sendPage() {}, finish() {} });
+  expect(window.usedBytes).toBeLessThan(PAGE_WINDOW_BYTES / 3);
+  await world.runFor(10);
+  expect(window.usedBytes / PAGE_WINDOW_BYTES).toBeCloseTo(1, 1);
 });
 
 describe("the decoder of a connection", () => {
