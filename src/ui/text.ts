@@ -1,5 +1,5 @@
 /** Formats keys and values for display. They are untrusted input, so no function here trusts their bytes. */
-import { fromByteString, toByteString } from "../base/bytes.ts";
+import { decodeUtf8, encodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
 import { isJson, onOneLine, prettyPrint } from "./json.ts";
 
 /** The web UI shows at most this many bytes of a binary value. */
@@ -15,6 +15,7 @@ export const NO_KEY: Uint8Array = crypto.getRandomValues(new Uint8Array(16));
 export const NO_VALUE = "–";
 
 const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const CONTROLS = /[^\P{Cc}\t\n\r]|[\u202a-\u202e\u2066-\u2069]/gu;
 
 /**
  * Returns `undefined` if the bytes are not UTF-8, or contain bidirectional control marks, or control characters other
@@ -23,11 +24,15 @@ const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 export function readable(bytes: Uint8Array): string | undefined {
   try {
     const text = strict.decode(bytes);
-    return /[^\P{Cc}\t\n\r]|[\u202a-\u202e\u2066-\u2069]/u.test(text) ? undefined : text;
+    return text.search(CONTROLS) < 0 ? text : undefined;
   } catch {
     return undefined;
   }
 }
+
+/** Encodes a text with JSON's escapes for the characters that would make it show as binary, such as a terminal's colours. */
+export const readableBytes = (text: string): Uint8Array =>
+  encodeUtf8(text.replace(CONTROLS, (control) => `\\u${control.charCodeAt(0).toString(16).padStart(4, "0")}`));
 
 export const hex = (bytes: Uint8Array): string =>
   [...bytes].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
@@ -63,12 +68,21 @@ const SETTING_LINE = /^([ \t]*["']?[\w.-]+["']?[ \t]*[:=][ \t]*).+$/gm;
 
 /** A field of JSON within other text, such as an error message. The text may end within the value. */
 const JSON_FIELD = /("[\w .-]{1,64}" ?: ?)(?:"[^"\\]*(?:\\.[^"\\]*)*"?|[\w.+-]+)/g;
+/** A field as Node.js prints it, such as `{ password: 'secret' }`. */
+const PRINTED_FIELD = /(?<![\w-])([\w-]+'?: )'[^'\\\n]*(?:\\.[^'\\\n]*)*'?/g;
+/** The token of an HTTP `Authorization` header. */
+const BEARER_TOKEN = /\b(Bearer )[\w.~+/=-]{8,}/g;
 /** JSON in so many nested strings is searched for secrets. A deeper string that names a secret is masked as a whole. */
 const MAX_NESTING = 4;
 
 const maskIfSecret = (all: string, name: string): string => (SECRET.test(name) ? name + MASK : all);
 const masked = (text: string): string =>
-  text.replace(URL_PASSWORD, `$1${MASK}`).replace(INLINE_SETTING, maskIfSecret).replace(JSON_FIELD, maskIfSecret);
+  text
+    .replace(URL_PASSWORD, `$1${MASK}`)
+    .replace(INLINE_SETTING, maskIfSecret)
+    .replace(JSON_FIELD, maskIfSecret)
+    .replace(PRINTED_FIELD, maskIfSecret)
+    .replace(BEARER_TOKEN, `$1${MASK}`);
 const mayHaveSecret = (text: string): boolean => SECRET.test(text) || masked(text) !== text;
 
 /** Pretty-prints valid JSON with its secrets masked. */
@@ -117,7 +131,12 @@ function textOf(key: Uint8Array, value: Uint8Array, reveals: boolean): DisplayVa
   if (!reveals && (SECRET.test(keyName(key)) || /-----BEGIN [A-Z ]*PRIVATE KEY/.test(text ?? ""))) {
     return { text: MASK, isMasked: true };
   }
-  if (text === undefined) return { text: hex(value.subarray(0, MAX_SHOWN_BYTES)), isMasked: false };
+  if (text === undefined) {
+    const shown = value.subarray(0, MAX_SHOWN_BYTES);
+    // Anybody can decode a secret from hexadecimal.
+    const isMasked = !reveals && mayHaveSecret(decodeUtf8(shown));
+    return { text: isMasked ? MASK : hex(shown), isMasked };
+  }
   if (reveals || !mayHaveSecret(text)) return { text: isJson(text) ? prettyPrint(text) : text, isMasked: false };
   if (isJson(text)) return maskedJson(text, 0);
   if (isJsonString(text)) {

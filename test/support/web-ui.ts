@@ -18,10 +18,10 @@ export async function typeInto(field: Locator, text: string): Promise<void> {
 }
 
 /** Lets each job that is due fail for good. That causes process warnings. */
-export async function failAll(queue: Queue): Promise<void> {
+export async function failAll(queue: Queue, message: string = "the mail server said 550"): Promise<void> {
   const stop = new AbortController();
   const fail = (): never => {
-    throw new JobError("the mail server said 550", { retry: false });
+    throw new JobError(message, { retry: false });
   };
   const working = queue.work(fail, { concurrency: 16, signal: stop.signal });
   await expect.poll(() => queue.counts()).toMatchObject({ ready: 0, held: 0, running: 0 });

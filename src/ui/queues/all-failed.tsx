@@ -30,6 +30,12 @@ interface Question {
   readonly count: number;
 }
 
+/** The failed jobs at the time of a question. The user has not agreed to any job that fails later. */
+interface Snapshot {
+  readonly first: FailedJob;
+  readonly rest: AsyncIterable<FailedJob>;
+}
+
 interface Progress extends Question {
   readonly done: number;
   readonly skipped: number;
@@ -37,14 +43,22 @@ interface Progress extends Question {
   readonly error?: Error;
 }
 
-/** Takes only the oldest `count` jobs, because the user has not agreed to those that have failed since the question. */
-async function applyToOldest(queue: Queue, { action, count }: Question, applied: (isDone: boolean) => void) {
+async function questionOf(queue: Queue, action: Question["action"]): Promise<(Question & Snapshot) | undefined> {
+  const { failed: count } = await queue.counts();
+  const rest = queue.failed();
+  // The first read fixes the revision of the whole loop.
+  const { value: first } = await rest.next();
+  return first && count > 0 ? { action, count, first, rest } : undefined;
+}
+
+/** Takes at most `count` jobs, because more may have failed between the count and the snapshot. */
+async function applyToAll({ action, count, first, rest }: Question & Snapshot, applied: (isDone: boolean) => void) {
   const apply = (jobs: readonly FailedJob[]) => inParallel(jobs, async (job) => applied(await job[action]()));
-  const batch: FailedJob[] = [];
+  const batch = [first];
   let left = count;
-  for await (const job of queue.failed()) {
-    if (batch.push(job) === PARALLEL) await apply(batch.splice(0));
+  for await (const job of rest) {
     if (--left === 0) break;
+    if (batch.push(job) === PARALLEL) await apply(batch.splice(0));
   }
   await apply(batch);
 }
@@ -58,12 +72,21 @@ interface AllFailedProps {
 export function AllFailed({ address, count, changed }: AllFailedProps) {
   const { client, mayWrite } = useSession();
   const closed = useUnmounted();
-  const [asked, setAsked] = useState<Question>();
+  const [asked, setAsked] = useState<Question & Snapshot>();
+  const [askError, setAskError] = useState<Error>();
   const [progress, setProgress] = useState<Progress>();
   const cancel = useRef<HTMLButtonElement>(null);
   // Focus a harmless button, so that pressing Enter twice changes nothing.
   useLayoutEffect(() => cancel.current?.focus(), [asked]);
-  const confirm = async (question: Question): Promise<void> => {
+  // A snapshot uses the client that has read it.
+  useLayoutEffect(() => setAsked(undefined), [client]);
+  const ask = async (action: Question["action"]): Promise<void> => {
+    setAskError(undefined);
+    await questionOf(queueAt(client, address), action).then(setAsked, setAskError);
+    // The list must not be older than the question.
+    changed();
+  };
+  const confirm = async (question: Question & Snapshot): Promise<void> => {
     const now = { ...question, done: 0, skipped: 0, isRunning: true };
     const applied = (isDone: boolean): void => {
       now[isDone ? "done" : "skipped"] += 1;
@@ -73,7 +96,7 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
     setProgress({ ...now });
     const what = `The ${ACTIONS[question.action].noun} of the failed jobs of ${keyName(fromAddress(address))}`;
     try {
-      await longWrite(() => applyToOldest(queueAt(client, address), question, applied), { what, closed });
+      await longWrite(() => applyToAll(question, applied), { what, closed });
       setProgress({ ...now, isRunning: false });
     } catch (error) {
       setProgress({ ...now, isRunning: false, error: error as Error });
@@ -88,7 +111,7 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
       {mayChange && count > 0 && asked === undefined && (
         <div class="bar">
           {(["retry", "remove"] as const).map((action) => (
-            <button key={action} type="button" onClick={() => setAsked({ action, count })}>
+            <button key={action} type="button" onClick={() => ask(action)}>
               {ACTIONS[action].verb} all
             </button>
           ))}
@@ -105,7 +128,7 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
           </button>
         </div>
       )}
-      <ErrorBanner error={progress?.error} />
+      <ErrorBanner error={askError ?? progress?.error} />
       <p role="status" class="result">
         {progress !== undefined && progressText(progress)}
       </p>

@@ -2,10 +2,12 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { EMPTY, encodeUtf8 } from "../../base/bytes.ts";
 import type { StoredJob } from "../../concurrency/queue/job.ts";
-import { ErrorBanner, ReadOnlyNote, useQuery, useSession, useUnmounted } from "../session.tsx";
-import { dateAndTime, displayValue, formatCount, keyName, MASK } from "../text.ts";
+import { ErrorBanner, ReadOnlyNote, useFocus, useQuery, useSession, useUnmounted } from "../session.tsx";
+import { dateAndTime, displayValue, formatCount, keyName, MASK, readableBytes } from "../text.ts";
 import { keysOf, linkToJob, queueAt, REFRESH_MS, readJob, storedData } from "./read.ts";
 import { MEANINGS } from "./summary.tsx";
+
+const RETRIED = "Retried: the job is back in the queue.";
 
 interface JobPanelProps {
   readonly address: string;
@@ -33,6 +35,8 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
   useLayoutEffect(() => cancel.current?.focus(), [asked]);
   // A job's methods use the client that has read it.
   useLayoutEffect(() => setAsked(undefined), [client]);
+  const panel = useRef<HTMLElement>(null);
+  useFocus(panel, "h2");
   const isCurrent = !isWorking && response?.changes === changes && response.client === client;
   const run = async (task: () => Promise<string>): Promise<void> => {
     if (!isCurrent) return;
@@ -44,8 +48,7 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
     changed();
   };
   const retry = async (job: StoredJob): Promise<string> => {
-    if (await job.retry())
-      return job.state === "failed" ? "Retried: the job is back in the queue." : "The job is due now.";
+    if (await job.retry()) return job.state === "failed" ? RETRIED : "The job is due now.";
     return job.state === "failed"
       ? "Not retried: the job is gone, or another job in the queue has its id."
       : "Nothing was changed: the job is running or gone.";
@@ -59,10 +62,11 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
     return "";
   };
   const job = response?.job;
+  const hasFailedAgain = result === RETRIED && isCurrent && job?.state === "failed";
   const keys = keysOf(address);
   const mayChange = job !== undefined && job.state !== "running" && mayWrite(keys.name, keys.rangeEnd);
   return (
-    <section class={error === undefined ? "card panel" : "card panel stale"} aria-label="Job">
+    <section class={error === undefined ? "card panel" : "card panel stale"} aria-label="Job" ref={panel}>
       <div class="bar">
         <h2 class="path key" tabIndex={-1}>
           <span>job</span> {keyName(encodeUtf8(id))}
@@ -83,7 +87,11 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
       </div>
       <ErrorBanner error={result instanceof Error ? result : error} />
       <p role="status" class="result">
-        {isWorking ? "Working …" : typeof result === "string" && result}
+        {isWorking
+          ? "Working …"
+          : hasFailedAgain
+            ? "Retried, but the job has failed again."
+            : typeof result === "string" && result}
       </p>
       {asked !== undefined && mayChange && (
         <div class="banner" role="alert">
@@ -109,7 +117,7 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
         </p>
       ) : (
         <>
-          {failedAt !== undefined && job.failedAt !== failedAt && (
+          {failedAt !== undefined && job.failedAt !== failedAt && result !== RETRIED && (
             <p class="muted">The failed job has left the list. This is the job that has its id now.</p>
           )}
           <JobDetails address={address} job={job} />
@@ -127,7 +135,7 @@ function JobDetails({ address, job }: { readonly address: string; readonly job: 
   const [data, error] = useMemo(
     () => [
       displayValue(...storedData(address, job), reveals),
-      displayValue(EMPTY, encodeUtf8(job.error ?? ""), reveals),
+      displayValue(EMPTY, readableBytes(job.error ?? ""), reveals),
     ],
     [job, reveals],
   );

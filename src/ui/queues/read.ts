@@ -1,5 +1,4 @@
 /** What the Queues view reads. */
-import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Client } from "../../client/client.ts";
 import { QueueFormat } from "../../concurrency/queue/format.ts";
 import type { JobState, StoredJob } from "../../concurrency/queue/job.ts";
@@ -7,7 +6,7 @@ import { Queue, type QueueCounts } from "../../concurrency/queue/queue.ts";
 import { prefixEnd } from "../../protocol/range.ts";
 import { workerOf } from "../leased-prefixes.ts";
 import { linkTo } from "../location.ts";
-import { fromAddress } from "../text.ts";
+import { fromAddress, readableBytes } from "../text.ts";
 
 export const REFRESH_MS = 5_000;
 export const STATES: readonly JobState[] = ["ready", "delayed", "held", "running", "failed"];
@@ -88,5 +87,5 @@ export async function readJob(
 
 /** A job's data as the store has it, with a key that the same rules mask. */
 export function storedData(address: string, { id, data }: StoredJob): readonly [key: Uint8Array, value: Uint8Array] {
-  return [new QueueFormat(fromAddress(address)).dataKey(id), encodeUtf8(JSON.stringify(data) ?? "(not valid JSON)")];
+  return [new QueueFormat(fromAddress(address)).dataKey(id), readableBytes(JSON.stringify(data) ?? "(not valid JSON)")];
 }

@@ -13,7 +13,7 @@ import { failedOf, upTo } from "../../support/queues.ts";
 import { describeEachStore, type Store } from "../../support/ui-stores.ts";
 import { enableUsers, PASSWORD } from "../../support/users.ts";
 import { processWarnings } from "../../support/warnings.ts";
-import { button, failAll, typeInto, uiOf } from "../../support/web-ui.ts";
+import { button, FAST_POLLS, failAll, typeInto, uiOf } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
 requireBrowser();
@@ -129,11 +129,71 @@ describeEachStore((begin) => {
 
     await link(page, "1 failed").click();
     await button(page, "Remove all").click();
+    await button(page, "Remove 1 job").waitFor();
     await failAll(queue);
     await button(page, "Remove 1 job").click();
     await page.getByText("1 job removed.").waitFor();
     expect(await queue.counts()).toMatchObject({ delayed: 1, failed: 39 });
     expect((await failedOf(queue)).map(({ id }) => id)).not.toContain("job-0");
+  });
+
+  test("a job that fails after the question does not take the place of a confirmed one", async () => {
+    const store = await begin();
+    const queue = new Queue(store.client, "mail");
+    for (const id of ["first", "second"]) await queue.add(1, { id });
+    await failAll(queue);
+    const page = await open(store, "queues/mail");
+    await button(page, "Remove all").click();
+    await button(page, "Remove 2 jobs").waitFor();
+    await (await queue.get("first"))!.remove();
+    await queue.add(1, { id: "unseen" });
+    await failAll(queue);
+    await button(page, "Remove 2 jobs").click();
+    await page.getByText(/jobs? removed\.( |$)/).waitFor();
+    expect((await failedOf(queue)).map(({ id }) => id)).toEqual(["unseen"]);
+    await page.getByText("1 job removed. 1 job skipped: already gone.").waitFor();
+  });
+
+  test("an error and data with control characters stay text, and their secrets stay masked", async () => {
+    const store = await begin();
+    const queue = new Queue(store.client, "mail");
+    const data = { phone: "\u202a555 0100\u202c", password: "hunter2", authorization: "Bearer hunter2hunter2" };
+    await queue.add(data, { id: "first" });
+    await failAll(queue, "\u001b[31m<b>refused</b> { user: 'ada', password: 'hunter2' }");
+    const page = await open(store, "queues/mail");
+    const expectMasked = async (): Promise<void> =>
+      expect(await page.locator("main").textContent()).not.toMatch(/hunter2|68 75 6e 74 65 72 32/);
+    await link(page, "first").waitFor();
+    await expectMasked();
+    await link(page, "first").click();
+    expect(await page.getByLabel("Last error").textContent()).toContain("\\u001b[31m<b>refused</b> { user: 'ada'");
+    expect(await page.getByLabel("Data").textContent()).toContain('"phone": "\\u202a555 0100\\u202c"');
+    await expectMasked();
+    await button(page, "Show secrets").click();
+    await page.getByLabel("Data").getByText('"password": "hunter2"').waitFor();
+
+    await page.goto(`${store.ui}#/keys/mail/${(await failedOf(queue))[0]!.cursor}`);
+    await page.getByLabel("The value", { exact: true }).waitFor();
+    await expectMasked();
+  });
+
+  test("a retry keeps the focus in the job's panel, and says if the job has failed again", async () => {
+    const store = await begin();
+    const queue = new Queue(store.client, "mail");
+    await queue.add(1, { id: "first" });
+    await failAll(queue);
+    const page = await browser.page();
+    await page.addInitScript(FAST_POLLS);
+    await page.goto(`${store.ui}#/queues/mail`);
+    await link(page, "first").click();
+    await button(page, "Retry").press("Enter");
+    await page.getByText("Due, and waiting for a worker.").waitFor();
+    expect(await page.locator(":focus").allTextContents()).toEqual(["job first"]);
+    await failAll(queue, "still refused");
+    await page.getByLabel("Last error").getByText("still refused").waitFor();
+    const panel = await page.getByRole("region", { name: "Job", exact: true }).textContent();
+    expect(panel).toContain("Retried, but the job has failed again.");
+    expect(panel).not.toMatch(/back in the queue|has left the list/);
   });
 
   test("a page of 100,000 jobs reads few of them", { tags: ["nightly"] }, async () => {

@@ -38,6 +38,8 @@ describe("a JSON value", () => {
     '{"password":"hunter2","to":"ada"}',
     '"password=hunter2 ada"',
     'status 400 for ada: {"token": "hunter2',
+    "expected { user: 'ada', password: 'it\\'s hunter2' }",
+    '{"to":"ada","authorization":"Bearer hunter2.a-b"}',
     JSON.stringify({ body: JSON.stringify({ to: "ada", apiKey: ["hunter2"] }) }),
   ])("masks the secret in %s, also within a string", (inner) => {
     for (const value of [inner, JSON.stringify(inner), JSON.stringify({ data: inner })]) {
@@ -47,12 +49,15 @@ describe("a JSON value", () => {
     }
   });
 
-  test.each(["x", " ", "\n", "a=", "://a:", '"', '"a":', '"a":"\\'])("renders a megabyte of %j quickly", (part) => {
-    const value = encodeUtf8(part.repeat(1_000_000 / part.length));
-    const before = process.cpuUsage();
-    displayValue(encodeUtf8("a"), value);
-    expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
-  });
+  test.each(["x", " ", "\n", "a=", "://a:", '"', '"a":', '"a":"\\', "a: '", "a: '\\", "Bearer "])(
+    "renders a megabyte of %j quickly",
+    (part) => {
+      const value = encodeUtf8(part.repeat(1_000_000 / part.length));
+      const before = process.cpuUsage();
+      displayValue(encodeUtf8("a"), value);
+      expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
+    },
+  );
 });
 
 test("a joiner is text only within an emoji", () => {
