@@ -51,10 +51,10 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
     if (await job.retry()) return job.state === "failed" ? RETRIED : "The job is due now.";
     return job.state === "failed"
       ? "Not retried: the job is gone, or another job in the queue has its id."
-      : "Nothing was changed: the job is running or gone.";
+      : "Nothing was changed: the job is running, has failed meanwhile, or is gone.";
   };
   const remove = async (job: StoredJob): Promise<string> =>
-    (await job.remove()) ? "The job is removed." : "Not removed: the job is running or gone.";
+    (await job.remove()) ? "The job is removed." : "Not removed: the job is running, has failed meanwhile, or is gone.";
   const search = async (): Promise<string> => {
     const found = await queueAt(client, address).get(id, { scanFailed: true, signal: closed });
     if (found === undefined) return "No failed job has this id.";

@@ -196,6 +196,18 @@ describeEachStore((begin) => {
     expect(panel).not.toMatch(/back in the queue|has left the list/);
   });
 
+  test("a waiting job that fails during the question is not removed, and the page says why", async () => {
+    const store = await begin();
+    const queue = new Queue(store.client, "mail");
+    await queue.add(1, { id: "first" });
+    const page = await open(store, "queues/mail?job=first");
+    await button(page, "Remove").click();
+    await failAll(queue);
+    await button(page, "Remove this job").click();
+    expect(await page.getByText("Not removed").textContent()).toContain("has failed meanwhile");
+    expect(await queue.counts()).toMatchObject({ failed: 1 });
+  });
+
   test("a page of 100,000 jobs reads few of them", { tags: ["nightly"] }, async () => {
     const store = await begin();
     const queue = new Queue(store.client, "mail");
