@@ -59,9 +59,9 @@ test("a blocked application gets as many results at once as its memory limit all
   let served = 0;
   const reads = Array.from({ length: 20 }, () => client.get("key", long).then(() => served++));
   for (const read of reads) read.catch(() => {});
-  // This response is behind all that fits into the window. The last result is finished only with more credit.
-  await client.get("other", long);
-  await client.get("other", long);
+  await expect.poll(() => served).toBeGreaterThanOrEqual(7);
+  // The member sends a page in each iteration of its event loop. The last result is finished only with more credit.
+  for (let round = 0; round < 20; round++) await client.get("other", long);
   expect(served).toBe(7);
 });
 
