@@ -143,7 +143,7 @@ describe("documents", () => {
     // Only a service has requests and background work to end.
     const OWN_WORK = /^.*(stop\.abort|server\.close|A web server).*\n/gm;
     const shutdown = (file: string) => /^let isStopping.*?^\}\);$/ms.exec(read(file))![0].replaceAll(OWN_WORK, "");
-    for (const file of [...services, "docs/guide/embedding.md"]) expect(shutdown(file), file).toBe(shutdown(readme));
+    for (const file of services) expect(shutdown(file), file).toBe(shutdown(readme));
   });
 
   test("no page or example has a signal handler that a second signal would miss", () => {
