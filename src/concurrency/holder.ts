@@ -13,6 +13,7 @@ import { QueueViews } from "../lock-queue/views.ts";
 import type { LockHost, Turn, TurnNews } from "../lock-queue/waiter.ts";
 import type { Timer } from "../platform/clock.ts";
 import { followKey } from "./follow-key.ts";
+import { perClient } from "./per-client.ts";
 import type { Session } from "./session.ts";
 
 /** The longest poll. A waiter on a partitioned member fails over when its next poll gets no response. */
@@ -28,8 +29,8 @@ const FOLLOW_AFTER_MS = 50;
 /** A waiter that has waited this long for a holder of its own client logs a warning. */
 const SELF_WAIT_MS = 10_000;
 
-/** The holders of each client that have lasted `FOLLOW_AFTER_MS`, by their queue. Namespaces share their client's sessions. */
-const holdersOf = new WeakMap<OpenSessions, Map<string, Set<Holder>>>();
+/** The holders of each client that have lasted `FOLLOW_AFTER_MS`, by their queue. */
+const holdersOf = perClient(() => new Map<string, Set<Holder>>());
 
 const queueIn = ({ host }: ClientView, { prefix }: QueueKey): string =>
   toByteString(host.prefix) + toByteString(prefix);
@@ -72,8 +73,8 @@ export class ClientLockHost implements LockHost {
 
   /** Only a warning, because another task of the process may rightly wait (docs/internals/design/locks.md#holders). */
   #warnOfSelfWait({ queueKey, enqueuedAt }: Turn): void {
-    const { sessions, warn } = this.#client.host;
-    const [oldest] = holdersOf.get(sessions)?.get(queueIn(this.#client, queueKey)) ?? [];
+    const { warn } = this.#client.host;
+    const [oldest] = holdersOf(this.#client).get(queueIn(this.#client, queueKey)) ?? [];
     if (oldest === undefined || oldest.since > enqueuedAt || oldest.hasWarned) return;
     oldest.hasWarned = true;
     const name = decodeUtf8(nameOf(queueKey));
@@ -122,6 +123,7 @@ export class ClientLockHost implements LockHost {
   }
 }
 
+/** Not for each client, because a view has the keys of one namespace. */
 const views = new WeakMap<ClientView, QueueViews>();
 
 function viewsOf(client: ClientView): QueueViews {
@@ -235,10 +237,9 @@ export class Holder {
   }
 
   #register(queue: string): void {
-    const { sessions } = this.session.client.host;
-    const queues = holdersOf.get(sessions) ?? new Map<string, Set<Holder>>();
+    const queues = holdersOf(this.session.client);
     const holders = queues.get(queue) ?? new Set();
-    holdersOf.set(sessions, queues.set(queue, holders.add(this)));
+    queues.set(queue, holders.add(this));
     onceAborted(this.ended, () => {
       holders.delete(this);
       if (holders.size === 0) queues.delete(queue);

@@ -3,11 +3,12 @@
  * all leases, so their keys would block their queues for one more TTL. A late revoke is safe, because no call reuses a
  * lease.
  */
+
 import type { LeaseId } from "../base/ids.ts";
 import type { ClientView } from "../client/namespace.ts";
-import type { OpenSessions } from "../client/open-sessions.ts";
 import type { Clock } from "../platform/clock.ts";
 import { isRetryable } from "./call-context.ts";
+import { perClient } from "./per-client.ts";
 
 const RETRY_FOR_MS = 600_000;
 const ATTEMPT_MS = 2_000;
@@ -16,22 +17,21 @@ const DIAL_BACKOFF_MS = 500;
 /** How many revokes are sent together, once one has got a response. */
 const BATCH = 256;
 
-/** The leases of each client, and until when each is retried. Namespaces share their client's sessions. */
-const leasesOf = new WeakMap<OpenSessions, Map<LeaseId, number>>();
+/** The leases of each client, and until when each is retried. */
+const revokesOf = perClient(() => ({ leases: new Map<LeaseId, number>(), isRunning: false }));
 
 /** Neither `close()` nor the exit of the process waits for this. */
 export function revokeLate(client: ClientView, lease: LeaseId): void {
-  const { clock, sessions } = client.host;
-  const waiting = leasesOf.get(sessions);
-  const leases = (waiting ?? new Map<LeaseId, number>()).set(lease, clock.now() + RETRY_FOR_MS);
-  if (waiting !== undefined) return;
-  leasesOf.set(sessions, leases);
+  const revokes = revokesOf(client);
+  const leases = revokes.leases.set(lease, client.host.clock.now() + RETRY_FOR_MS);
+  if (revokes.isRunning) return;
+  revokes.isRunning = true;
   void revokeAll(client, leases);
 }
 
 /** During the outage, only one revoke is in flight, however many leases wait. Never rejects. */
 async function revokeAll(client: ClientView, leases: Map<LeaseId, number>): Promise<void> {
-  const { clock, sessions } = client.host;
+  const { clock } = client.host;
   /** Returns false if the lease needs a retry. */
   const revoke = async (lease: LeaseId): Promise<boolean> => {
     try {
@@ -50,7 +50,7 @@ async function revokeAll(client: ClientView, leases: Map<LeaseId, number>): Prom
     }
     for (const [lease, until] of leases) if (until <= clock.now()) leases.delete(lease);
   }
-  leasesOf.delete(sessions);
+  revokesOf(client).isRunning = false;
 }
 
 /**

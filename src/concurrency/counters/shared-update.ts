@@ -2,6 +2,7 @@
  * Read-modify-write of one key, for counters and rate limits. A client's calls for a key form batches, and each batch
  * takes one read and one compare-and-swap. So callers in one process never conflict with each other.
  */
+
 import { Cancellation } from "../../base/abort.ts";
 import { toByteString } from "../../base/bytes.ts";
 import { forCaller, StoreError } from "../../base/errors.ts";
@@ -14,6 +15,7 @@ import type { KeyValue } from "../../protocol/key-value.ts";
 import type { PutRequest, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult } from "../../protocol/responses.ts";
 import { ClientCallContext } from "../call-context.ts";
+import { perClient } from "../per-client.ts";
 
 /** How a key stores a state of the type `S`. */
 export interface StateFormat<S> {
@@ -49,8 +51,7 @@ interface ClientUpdates {
   rejection?: Promise<never> | undefined;
 }
 
-/** The key is `host.closed`, which a client shares with its namespaces. */
-const updatesByClient = new WeakMap<object, ClientUpdates>();
+const updatesOf = perClient((): ClientUpdates => ({ keys: new Map(), waitingBytes: 0 }));
 
 /** Applies `step` to the state in `key`, atomically, and returns its result. */
 export async function update<S, R>(
@@ -60,10 +61,9 @@ export async function update<S, R>(
   step: Step<S, R>,
   { signal, timeoutMs = client.host.timeoutMs }: RequestOptions,
 ): Promise<R> {
-  const { clock, closed, prefix, queueBytes = Infinity } = client.host;
+  const { clock, prefix, queueBytes = Infinity } = client.host;
   if (key.length === 0) throw new StoreError("EMPTY_KEY");
-  const updates: ClientUpdates = updatesByClient.get(closed) ?? { keys: new Map(), waitingBytes: 0 };
-  updatesByClient.set(closed, updates);
+  const updates = updatesOf(client);
   if (updates.waitingBytes >= Math.min(queueBytes, WAITING_BYTES_MAX)) return rejectionOf(updates, clock);
 
   const what = (): string => `the ${format.name} of ${quoted(key)}`;

@@ -2,8 +2,10 @@
  * A *suspect* is a job that may be one that kills its process. A client runs only one at a time, in all its queues. So such
  * a job cannot take the same healthy jobs along until they have failed too.
  */
+
 import type { ClientView } from "../../client/namespace.ts";
 import type { Clock } from "../../platform/clock.ts";
+import { perClient } from "../per-client.ts";
 import type { JobFields } from "./format.ts";
 
 const SUSPECT_LOSSES = 2;
@@ -47,11 +49,6 @@ export class RunningSuspects {
   }
 }
 
-/** The key is `host.closed`, which a client shares with its namespaces. */
-const suspectsByClient = new WeakMap<object, RunningSuspects>();
-
-export function suspectsOf({ host: { closed, clock } }: ClientView): RunningSuspects {
-  const suspects = suspectsByClient.get(closed) ?? new RunningSuspects(clock);
-  suspectsByClient.set(closed, suspects);
-  return suspects;
-}
+export const suspectsOf: (client: ClientView) => RunningSuspects = perClient(
+  ({ host }) => new RunningSuspects(host.clock),
+);

@@ -385,7 +385,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "suspects-by-queue",
     "jobs with two losses run together if their queues differ",
-    { in: "suspectsOf", find: "suspectsByClient.get(closed) ??", replace: "" },
+    { in: "perClient", find: "!states.has(closed)", replace: "true" },
     "no job of another queue",
   ),
   worker(
