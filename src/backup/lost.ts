@@ -2,8 +2,9 @@
  * The objects below `lost/`: snapshots of a superseded generation, with writes that a recovery lacks. Only an operator
  * deletes them. It is pure.
  */
-import { type Lost, lostName } from "../base/backup-names.ts";
+
 import type { Marker } from "./names.ts";
+import { type Lost, lostName } from "./names.ts";
 
 /** The snapshots among these names, newest first. */
 export function lostIn(names: readonly string[]): readonly Lost[] {

@@ -3,8 +3,7 @@
 import { Catalog, type Contents, contentsOf, newestUpload, uploadsOf } from "../backup/catalog.ts";
 import { twoHistories } from "../backup/chain.ts";
 import { type Moment, whyNotFound } from "../backup/moment.ts";
-import { type Backup, nameOf, newestFirst, positionOf } from "../backup/names.ts";
-import { LOST } from "../base/backup-names.ts";
+import { type Backup, LOST, nameOf, newestFirst, positionOf } from "../backup/names.ts";
 import { badConfig, bareMessageOf, StoreError } from "../base/errors.ts";
 import { printable } from "../base/printable.ts";
 import { isBackupUrl, openBackupUrl } from "../platform/node/backup-url.ts";

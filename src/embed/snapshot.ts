@@ -1,6 +1,5 @@
 import { restorable } from "../backup/chain.ts";
-import { nameOf } from "../backup/names.ts";
-import { urlOf } from "../base/backup-names.ts";
+import { nameOf, urlOf } from "../backup/names.ts";
 import { freeBytes } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";

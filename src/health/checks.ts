@@ -4,7 +4,7 @@
  * names and descriptions, and a test compares them with the table.
  */
 
-import { lostName, urlOf } from "../base/backup-names.ts";
+import { lostName, urlOf } from "../backup/names.ts";
 import { formatId } from "../base/ids.ts";
 import { majority } from "../base/majority.ts";
 import { restartAdvice, STATEFULSET_ADVICE } from "../base/restart-advice.ts";

@@ -2,7 +2,9 @@
  * The two steps in the backup target that election-rules.ts may ask for: the question for a leader, and the start claim
  * (docs/internals/design/backups.md#restored-disks).
  */
+
 import type { Catalog } from "../backup/catalog.ts";
+import { startName } from "../backup/names.ts";
 import { StoreError } from "../base/errors.ts";
 import { isObject } from "../base/validate.ts";
 import type { World } from "../platform/world.ts";
@@ -111,7 +113,7 @@ export class StartCheck {
   }
 
   #claimName(number: number): string {
-    return `starts/${this.#options.generation}-${number}`;
+    return startName(this.#options.generation, number);
   }
 
   /** The earlier wait is void if somebody has claimed a start since, because that leader has not had its time to answer. */

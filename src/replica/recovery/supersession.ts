@@ -5,8 +5,7 @@
  */
 import { Catalog } from "../../backup/catalog.ts";
 import { lacksWritesOf } from "../../backup/lost.ts";
-import { SUPERSEDED } from "../../backup/names.ts";
-import { lostName } from "../../base/backup-names.ts";
+import { lostName, SUPERSEDED } from "../../backup/names.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { BackupTarget } from "../../platform/backup-target.ts";
 import { LOST_WRITES, MAY_HAVE_LOST_WRITES } from "../../platform/log.ts";

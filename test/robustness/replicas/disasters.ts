@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { LOST, urlOf } from "../../../src/base/backup-names.ts";
+import { LOST, urlOf } from "../../../src/backup/names.ts";
 import { listBackups, snapshotStatus } from "../../../src/index.ts";
 import { openBackupUrl } from "../../../src/platform/node/backup-url.ts";
 import type { StoreName, StoreServer } from "../../support/store-server.ts";

@@ -1,7 +1,6 @@
 /** A superseded member seals its cluster, and saves the writes that the recovery lacks below `lost/`. On virtual time. */
 import { describe, expect, test } from "vitest";
-import { MARKERS } from "../../../src/backup/names.ts";
-import { LOST } from "../../../src/base/backup-names.ts";
+import { LOST, MARKERS } from "../../../src/backup/names.ts";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { LOST_WRITES, MAY_HAVE_LOST_WRITES, SECOND_CLUSTER } from "../../../src/platform/log.ts";
 import { MemoryTarget } from "../../../src/testing/memory-target.ts";
