@@ -22,6 +22,8 @@ const files = ["test", "bench"].flatMap((top) =>
 // installers need them (test/support/installer-env.ts).
 if (process.env.NODE_EXTRA_CA_CERTS) process.env.QUORATE_INSTALLER_CA_CERTS = process.env.NODE_EXTRA_CA_CERTS;
 delete process.env.NODE_EXTRA_CA_CERTS;
+// Node.js takes three times as long to start a TypeScript program if it must strip the types of each module again.
+process.env.NODE_COMPILE_CACHE ??= resolve("node_modules/.cache/node");
 // quorate's texts say `npx quorate`, unless `quorate` is installed. The tests compare the texts of a machine where it is.
 process.env.PATH = `${resolve("test/support/bin")}${delimiter}${process.env.PATH}`;
 delete process.env.npm_command;

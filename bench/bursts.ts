@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/bursts.ts`: what bursts and stalled readers cost the application's process, in an imitated pod of 512 MiB.
+ * `node bench/bursts.ts`: what bursts and stalled readers cost the application's process, in an imitated pod of 512 MiB.
  * The results are medians of `--rounds`, 3 by default. `--baseline DIR` also measures the built checkout in `DIR`, and prints the ratios.
  */
 import { join, resolve } from "node:path";

@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/capacity.ts`: how many keys fit into a pod, and how much memory the full store takes. One replica with
+ * `node bench/capacity.ts`: how many keys fit into a pod, and how much memory the full store takes. One replica with
  * `thread` and `backup` writes new keys until `NO_SPACE`, crashes, starts again, and deletes them all in one call. The
  * memory limit is imitated, as in test/e2e/deploy/small-pods.test.ts. `--limits 256,512` chooses the limits, in MiB.
  */

@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/deploys.ts`: a rolling deploy of three replicas whose store is full, in pods of 512 MiB. All keys have a
+ * `node bench/deploys.ts`: a rolling deploy of three replicas whose store is full, in pods of 512 MiB. All keys have a
  * `ttl` and no checkpoint yet, so each handover has the most work. `--baseline DIR` adds the built checkout in `DIR`.
  */
 import { cpSync, rmSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/embedded.ts`: benchmarks an embedded member. Measures gets per second through the in-process client,
+ * `node bench/embedded.ts`: benchmarks an embedded member. Measures gets per second through the in-process client,
  * alone and as the leader of three, and the cost of importing the library. `--json FILE` writes the same results.
  */
 import { execFileSync } from "node:child_process";

@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/large-reads.ts`: for each form of a large read, the longest iteration of the event loop, and the CPU time.
+ * `node bench/large-reads.ts`: for each form of a large read, the longest iteration of the event loop, and the CPU time.
  * Member and client share this process, so an iteration has the work of both. It counts the thread's CPU time, which
  * depends little on other processes. The figures are medians of the rounds after a warm-up.
  */

@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/object-stores.ts`: how much memory an upload of 200 MB takes on Azure and on Google Cloud Storage, against
+ * `node bench/object-stores.ts`: how much memory an upload of 200 MB takes on Azure and on Google Cloud Storage, against
  * S3. It counts from after a first small upload, which loads each library. It installs MinIO and both emulators.
  */
 import { execFile } from "node:child_process";
@@ -7,7 +7,6 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { flags } from "../scripts/arguments.ts";
-import { RUN_TS } from "../scripts/run-ts-flags.ts";
 import { startStore } from "../test/support/store-server.ts";
 import { Scratch } from "./support/scratch.ts";
 
@@ -22,7 +21,7 @@ for (const name of ["minio", "azurite", "fake-gcs-server"] as const) {
   await using _ = { [Symbol.asyncDispose]: () => server.stop() };
   const mebibytes: number[] = [];
   for (let round = 0; round < ROUNDS; round++) {
-    const args = ["--expose-gc", ...RUN_TS, UPLOADER, server.urlOf("bench")];
+    const args = ["--expose-gc", UPLOADER, server.urlOf("bench")];
     const { stdout } = await promisify(execFile)(process.execPath, args, { env: server.env });
     mebibytes.push(Number(stdout) / 2 ** 20);
   }

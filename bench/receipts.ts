@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/receipts.ts`: what 200,000 keys cost in a day without calls, with a `ttl` of a day and without one. Each
+ * `node bench/receipts.ts`: what 200,000 keys cost in a day without calls, with a `ttl` of a day and without one. Each
  * replica has `thread` and `backup`, and they run side by side. `--baseline DIR` adds those of the built checkout in `DIR`.
  * It waits `--settle 480` seconds for the first checkpoints and the snapshot after them, and then measures `--seconds 600`.
  */

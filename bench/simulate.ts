@@ -1,5 +1,5 @@
 /**
- * The CPU time of `simulate` for one simulated minute of three programs that share a lock: `npx tsx bench/simulate.ts`.
+ * The CPU time of `simulate` for one simulated minute of three programs that share a lock: `node bench/simulate.ts`.
  * Fails above one second. It also prints the traces, which must be the same on every release of Node.js.
  */
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,5 +1,5 @@
 /**
- * `npx tsx bench/starts.ts`: what it costs to start a replica whose store has 600,000 keys with a `ttl`, in a pod of
+ * `node bench/starts.ts`: what it costs to start a replica whose store has 600,000 keys with a `ttl`, in a pod of
  * 512 MiB. `--keys N` sets another number, and `--load plainKeys` leaves out the `ttl`. `--baseline DIR` then measures
  * the built checkout in `DIR` too.
  */

@@ -1,5 +1,5 @@
 /**
- * A shop with web servers and workers: `npx tsx examples/shop.ts web web1 8080` and `npx tsx examples/shop.ts worker worker1`.
+ * A shop with web servers and workers: `node examples/shop.ts web web1 8080` and `node examples/shop.ts worker worker1`.
  * Without arguments it runs its own test, a deterministic simulation with pauses, partitions and crashes.
  */
 import assert from "node:assert/strict";

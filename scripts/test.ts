@@ -13,7 +13,6 @@ import { join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { stripVTControlCharacters } from "node:util";
 import { SKIPPED } from "./arguments.ts";
-import { RUN_TS } from "./run-ts-flags.ts";
 
 /** The part of vitest's JSON report that is counted. */
 interface Report {
@@ -189,14 +188,14 @@ if (isAll) {
   const checks = [
     startCheck("unused files, exports and dependencies", ["node_modules/knip/bin/knip.js", "--no-progress"]),
     startCheck("documentation site", ["node_modules/typedoc/bin/typedoc"]),
-    startCheck("API reports", ["--import", "tsx", "scripts/api-report.ts", "--check"]),
+    startCheck("API reports", ["scripts/api-report.ts", "--check"]),
   ];
   for (const finish of checks) await finish();
 }
 // Before the suites, most of which CI runs for each commit. Nothing else runs these, so their failures must not take hours to show.
 if (isNightly && !isNamed) await mutantsAndSoakTests();
 // Runs in parallel with the suites, because load does not affect its results (bench/micro/measure.ts).
-const finishGuard = isAll ? startCheck("microbenchmarks", [...RUN_TS, "bench/micro/main.ts"]) : undefined;
+const finishGuard = isAll ? startCheck("microbenchmarks", ["bench/micro/main.ts"]) : undefined;
 await suites();
 await finishGuard?.();
 

@@ -2,7 +2,6 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { Benchmark } from "./comparison.ts";
 
 const BENCH = fileURLToPath(new URL("../embedded.ts", import.meta.url));
@@ -20,7 +19,7 @@ export const embedded: Benchmark = {
     await comparison.interleave(builds, async ({ contender: { name, library } }, share) => {
       const json = join(scratch.dir, `embedded-${name}.json`);
       const seconds = Math.min(2, sizes.seconds) * share.stretch;
-      const args = [...RUN_TS, BENCH, "--library", library!, "--json", json, "--seconds", String(seconds)];
+      const args = [BENCH, "--library", library!, "--json", json, "--seconds", String(seconds)];
       const child = scratch.run(process.execPath, args, { stdio: "ignore" });
       share.add(child);
       const code = await new Promise((resolve) => child.once("exit", resolve));

@@ -3,7 +3,6 @@ import { execFileSync } from "node:child_process";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { makeCertificates } from "../../src/cli/cluster/certificates.ts";
 import { engineOptions, memberEnvironment } from "../../src/cli/cluster/launcher.ts";
 import type { ClientTls } from "../../src/embed/tls.ts";
@@ -65,7 +64,7 @@ function quotaFlagOf(root: string): string {
 function contenderAt(name: string, root: string): Contender {
   return {
     name,
-    loader: [process.execPath, ...RUN_TS, loaderOf(root)],
+    loader: [process.execPath, loaderOf(root)],
     command: [process.execPath, mainOf(root)],
     library: libraryOf(root),
     unsupported: readFileSync(loaderOf(root), "utf8").includes("withLock")

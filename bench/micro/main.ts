@@ -8,7 +8,6 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import Table from "cli-table3";
 import { flags } from "../../scripts/arguments.ts";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { formatNumber } from "../support/statistics.ts";
 import { hotPaths } from "./hot-paths.ts";
 import { type Costs, exceeded, type Limits } from "./judge.ts";
@@ -72,7 +71,7 @@ for (const failure of failures) console.log(`FAILED: ${failure}`);
 process.exit(failures.length === 0 ? 0 : 1);
 
 function inProcess(measure: Measure): Record<string, number> {
-  const args = [...MEASURES[measure].flags, ...RUN_TS, fileURLToPath(import.meta.url), "--measure", measure];
+  const args = [...MEASURES[measure].flags, fileURLToPath(import.meta.url), "--measure", measure];
   const ran = spawnSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
   if (ran.status !== 0) throw new Error(`the measuring process exited with ${ran.status ?? ran.signal}`);
   return JSON.parse(ran.stdout) as Record<string, number>;

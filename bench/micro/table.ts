@@ -1,8 +1,6 @@
 /**
  * `npm run bench -- [FILTER] [--json FILE]`: times each hot path with tinybench, and prints a table. With FILTER, only the paths whose name
  * contains it. Compare only results from the same machine.
- *
- * It does not run on tsx, which names each closure at run time and so slows some paths by half.
  */
 import { writeFileSync } from "node:fs";
 import Table from "cli-table3";

@@ -2,7 +2,6 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { expect, test } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { Client } from "../../src/client/client.ts";
 import { type Running, start } from "../support/cli.ts";
 import { temporaryDir } from "../support/directory.ts";
@@ -56,7 +55,7 @@ async function member(): Promise<{ readonly client: Client; readonly env: Readon
 }
 
 const run = (name: string, env: Readonly<Record<string, string>>, ...args: readonly string[]): Running =>
-  start(args, { env, program: [...RUN_TS, ...SIGNALS_TWICE, `examples/${name}`] });
+  start(args, { env, program: [...SIGNALS_TWICE, `examples/${name}`] });
 
 /** Waits until this is the last line of an example. */
 const says = (example: Running, line: string): Promise<void> =>

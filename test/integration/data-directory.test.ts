@@ -20,7 +20,6 @@ import { setImmediate } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 import { expect, onTestFinished, test } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { compare, Node, op, restoreSnapshot, saveSnapshot } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { nodeChecksum } from "../../src/platform/node/checksum.ts";
@@ -35,7 +34,7 @@ type Opener = (order: OpenerCommand) => Promise<readonly string[]>;
 
 /** A child process that executes commands. */
 function process_(): Opener {
-  const child = fork(OPENER, { execArgv: [...RUN_TS] }).setMaxListeners(0);
+  const child = fork(OPENER, { execArgv: [] }).setMaxListeners(0);
   onTestFinished(() => void child.kill("SIGKILL"));
   return (order) =>
     new Promise((resolve, reject) => {
@@ -47,7 +46,7 @@ function process_(): Opener {
 
 /** A thread of this process. */
 function thread(): { readonly ask: Opener; readonly end: () => Promise<unknown> } {
-  const worker = new Worker(OPENER, { execArgv: [...RUN_TS] }).setMaxListeners(0);
+  const worker = new Worker(OPENER, { execArgv: [] }).setMaxListeners(0);
   const end = (): Promise<unknown> => worker.terminate();
   onTestFinished(async () => void (await end()));
   const ask: Opener = (order) =>

@@ -10,7 +10,6 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import type { ClusterReady } from "../../src/cli/cluster/launcher.ts";
 import { connect } from "../../src/embed/connect.ts";
 import { built } from "../support/build.ts";
@@ -40,8 +39,7 @@ function signalTraced(strace: ChildProcess, signal: NodeJS.Signals): void {
 async function traced(script: string, args: (dir: string) => readonly string[]): Promise<Traced> {
   const dir = temporaryDir();
   const file = join(dir, "trace");
-  const loader = script.endsWith(".ts") ? RUN_TS : [];
-  const command = [process.execPath, ...loader, script, ...args(dir)];
+  const command = [process.execPath, script, ...args(dir)];
   const child: ChildProcess = spawn(
     "strace",
     ["-f", "-y", "-s", "8192", "-e", `trace=${TRACED_CALLS}`, "-e", "signal=none", "-o", file, ...command],

@@ -7,10 +7,9 @@ import { execFile } from "node:child_process";
 import { resolve } from "node:path";
 import { promisify } from "node:util";
 import { expect, test } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 
 test("a quiet event loop is hardly sampled, but a stall of 100 ms between two samples is noticed", async () => {
-  const args = [...RUN_TS, resolve("test/support/stalling-loop.ts")];
+  const args = [resolve("test/support/stalling-loop.ts")];
   const { max, isSampling } = JSON.parse((await promisify(execFile)(process.execPath, args)).stdout);
   expect(max).toBeGreaterThanOrEqual(100);
   expect(isSampling).toBe(true);

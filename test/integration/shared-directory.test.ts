@@ -10,7 +10,6 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { Node, type NodeOptions, withLock } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { isWindows } from "../../src/platform/node/windows.ts";
@@ -28,7 +27,7 @@ async function open(options: NodeOptions): Promise<Node> {
 
 async function startWorker(options: NodeOptions): Promise<Worker> {
   const exec = fileURLToPath(new URL("../support/directory-worker.ts", import.meta.url));
-  cluster.setupPrimary({ exec, execArgv: [...RUN_TS], args: [JSON.stringify({ autopilot: true, ...options })] });
+  cluster.setupPrimary({ exec, execArgv: [], args: [JSON.stringify({ autopilot: true, ...options })] });
   const worker = cluster.fork();
   const exited = once(worker, "exit");
   onTestFinished(async () => {

@@ -57,9 +57,11 @@ function kill(pids: readonly number[]): void {
 /** A probe without a result within the limit is a failure too: it is too slow, or hangs. */
 function run(dir: string, probe: Probe): Promise<ProbeResult> {
   return new Promise((resolve) => {
-    const args = ["--import", "tsx", "test/mutation/probe.ts", JSON.stringify(probe)];
+    const args = ["test/mutation/probe.ts", JSON.stringify(probe)];
     // The probes need the full budgets of their tests. Extra certificates only slow down each start of Node.js.
-    const env = { ...process.env, QUORATE_NIGHTLY: "1", NODE_EXTRA_CA_CERTS: undefined };
+    // Node.js strips the types again only from files whose text has changed. That cache is removed with the copy.
+    const NODE_COMPILE_CACHE = join(dir, "compile-cache");
+    const env = { ...process.env, QUORATE_NIGHTLY: "1", NODE_EXTRA_CA_CERTS: undefined, NODE_COMPILE_CACHE };
     const child = spawn(process.execPath, args, { cwd: dir, env, stdio: ["ignore", "pipe", "pipe"] });
     let out = "";
     let err = "";

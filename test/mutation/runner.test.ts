@@ -4,7 +4,6 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { withPackages } from "../support/packages.ts";
 import { cpuSeconds, descendants } from "../support/process-stats.ts";
@@ -56,7 +55,7 @@ describe("guaranteeOf", () => {
 });
 
 test("npm run test:mutation detects a mutant and names the guarantee", () => {
-  const args = [...RUN_TS, "test/mutation/main.ts", "--only", "w-ack-before-write", "--no-baseline", "--json"];
+  const args = ["test/mutation/main.ts", "--only", "w-ack-before-write", "--no-baseline", "--json"];
   const done = spawnSync(process.execPath, args, { cwd: root, encoding: "utf8" });
   expect(done.status, done.stderr).toBe(0);
   const { rows } = JSON.parse(done.stdout) as { rows: { id: string; guarantee: string }[] };
@@ -69,7 +68,7 @@ const onLinux = test.skipIf(process.platform !== "linux");
 
 onLinux("npm run test:mutation leaves no process behind at SIGTERM", { tags: ["nightly"] }, async () => {
   // The baseline of this mutant runs for minutes.
-  const args = [...RUN_TS, "test/mutation/main.ts", "--only", "pilot-history-fills-small-machine"];
+  const args = ["test/mutation/main.ts", "--only", "pilot-history-fills-small-machine"];
   const runner = spawn(process.execPath, args, { cwd: root, stdio: "ignore" });
   let pids: number[] = [];
   onTestFinished(() => {

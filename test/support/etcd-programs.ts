@@ -3,7 +3,6 @@ import { spawn, spawnSync } from "node:child_process";
 import { copyFileSync, cpSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 import { EtcdCluster } from "./etcd-cluster.ts";
 import { EtcdUsers } from "./etcd-users.ts";
 import { installerEnv } from "./installer-env.ts";
@@ -18,7 +17,7 @@ export interface Program {
   readonly name: string;
   /** The tool that must be there. */
   readonly tool: string;
-  /** In `npm run test:nightly`. Others run by `npx tsx test/compat/etcd-clients/run.ts`. */
+  /** In `npm run test:nightly`. Others run by `node test/compat/etcd-clients/run.ts`. */
   readonly inCi: boolean;
   /**
    * Builds or installs what it needs, and returns the command line. Throws `Unreachable` if a registry does not
@@ -149,7 +148,7 @@ export const PROGRAMS: readonly Program[] = [
     name: "npm-etcd3",
     tool: "node",
     inCi: true,
-    prepare: () => [process.execPath, ...RUN_TS, join(HERE, "npm/program.ts")],
+    prepare: () => [process.execPath, join(HERE, "npm/program.ts")],
     // This package asks for a snapshot without its token.
     asUser: { "snapshot: pages and a checksum: true": "snapshot: pages and a checksum: false" },
   },

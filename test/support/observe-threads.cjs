@@ -14,8 +14,7 @@ const record = (event) => appendFileSync(process.env.EVENTS, `${event}\n`);
 const isOurWorker = (workerData?.quorateMember ?? workerData?.bcrypt) !== undefined;
 if (isOurWorker && process.env.FOREIGN_MESSAGES !== undefined) parentPort.postMessage({ loaded: [__filename] });
 
-// The process that compiles TypeScript gets NODE_OPTIONS too.
-if (isMainThread && process.argv[1].endsWith(".ts")) {
+if (isMainThread) {
   const { emit } = process;
   process.emit = function (name, ...args) {
     const result = emit.call(this, name, ...args);

@@ -2,7 +2,6 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { onTestFinished } from "vitest";
-import { RUN_TS } from "../../scripts/run-ts-flags.ts";
 
 interface ProgramEnd {
   readonly code: number | null;
@@ -22,7 +21,7 @@ export function run(
   { setUp = ":" }: { readonly setUp?: string } = {},
 ): Program {
   const file = fileURLToPath(new URL(name, import.meta.url));
-  const command = [process.execPath, ...RUN_TS, file, ...args];
+  const command = [process.execPath, file, ...args];
   const child = spawn("sh", ["-c", `${setUp} && exec "$@"`, "sh", ...command], { stdio: ["ignore", "pipe", "pipe"] });
   let stdout = "";
   let stderr = "";

@@ -3,7 +3,6 @@ import type { ChildProcess } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
-import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import type { Scratch } from "../../support/scratch.ts";
 import { type Contender, cleanEnvironment, type Member } from "../cluster.ts";
 import type { Target } from "./calls/main.ts";
@@ -71,7 +70,7 @@ export async function startSide(scratch: Scratch, name: SideName, ours: Contesta
     const child = scratch.run(command!, args, { stdio: ["pipe", "pipe", "inherit"], env });
     return new Side(name, store, member, child);
   };
-  const inNode = (target: Target): Side => start([process.execPath, ...RUN_TS, CLIENT, JSON.stringify(target)]);
+  const inNode = (target: Target): Side => start([process.execPath, CLIENT, JSON.stringify(target)]);
   switch (name) {
     case "clientv3":
     case "grpc":

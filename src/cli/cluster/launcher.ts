@@ -328,7 +328,7 @@ class Launcher {
     // An argument would override what the user has set in NODE_OPTIONS.
     const given = (process.env.NODE_OPTIONS ?? "").replaceAll("_", "-");
     const engine = engineOptions(this.#slots.length).filter((option) => !given.includes(option.split("=")[0]!));
-    // The member runs the same way as this process: the build under Node.js, or the source under tsx.
+    // The member runs the same way as this process: from the build or from the source, and with its flags.
     const child = fork(mainFile(), ["server", "--launched", "--name", slot.name, "--config", this.#configFile], {
       stdio: ["ignore", 2, 2, "ipc"],
       env: memberEnvironment(),

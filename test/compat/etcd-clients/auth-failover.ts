@@ -1,5 +1,5 @@
 /**
- * `npx tsx test/compat/etcd-clients/auth-failover.ts [--only NAME,...] [--etcd BINARY]`: clients authenticate once and then
+ * `node test/compat/etcd-clients/auth-failover.ts [--only NAME,...] [--etcd BINARY]`: clients authenticate once and then
  * write while each of three members, including the leader, is killed and restarted. Their tokens must stay valid. For
  * Go, use `failover.ts --user`.
  */

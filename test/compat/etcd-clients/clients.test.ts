@@ -1,8 +1,8 @@
 /**
  * Unmodified third-party etcd clients against one quorate member. Each program must print the same as on etcd 3.7.5
- * (`expected/`, written by `npx tsx test/compat/etcd-clients/run.ts --etcd BINARY --record`). A program is skipped if
+ * (`expected/`, written by `node test/compat/etcd-clients/run.ts --etcd BINARY --record`). A program is skipped if
  * its tool is missing or its package registry is unreachable, or fails with `QUORATE_REQUIRE_CLIENTS=1`. jetcd and
- * Patroni run only through `npx tsx test/compat/etcd-clients/run.ts`.
+ * Patroni run only through `node test/compat/etcd-clients/run.ts`.
  */
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";

@@ -1,5 +1,5 @@
 /**
- * `npx tsx test/compat/etcd-clients/control-plane.ts [--etcd BINARY]`: live migration of a Kubernetes control plane.
+ * `node test/compat/etcd-clients/control-plane.ts [--etcd BINARY]`: live migration of a Kubernetes control plane.
  * The API server, controller manager and scheduler start on a real etcd. `quorate mirror` copies it to three members
  * while clients create objects, and the control plane switches over. Each member is then killed once. Prints the
  * longest time without a new object, and fails if an object or a pod is lost. Needs Go. The first build takes about 20

@@ -1,5 +1,5 @@
 /**
- * `npx tsx test/compat/etcd-clients/failover.ts [--rounds N] [--user] [--etcd BINARY]`: failover with etcd's Go client.
+ * `node test/compat/etcd-clients/failover.ts [--rounds N] [--user] [--etcd BINARY]`: failover with etcd's Go client.
  * It writes and watches on three members while each is killed in turn, then two of the three, and then during a rolling
  * restart. No acknowledged write may be lost or applied twice, and no event lost or duplicated. With `--user` it
  * authenticates. Needs Go.

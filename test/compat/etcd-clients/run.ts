@@ -1,5 +1,5 @@
 /**
- * `npx tsx test/compat/etcd-clients/run.ts [--only NAME,...] [--user] [--etcd BINARY [--record]]`: runs every client's
+ * `node test/compat/etcd-clients/run.ts [--only NAME,...] [--user] [--etcd BINARY [--record]]`: runs every client's
  * program on quorate, or on another binary that takes etcd's flags. `--user` enables authentication. `--record` saves
  * the output as expected: use it only with a real etcd.
  */

@@ -2,7 +2,7 @@
  * etcd's own tests, on quorate:
  *
  *     git clone --branch v3.7.1 https://github.com/etcd-io/etcd
- *     npx tsx test/compat/etcd-clients/upstream.ts --checkout etcd [--suite e2e] [--run PATTERN] [--skip PATTERN] [--etcd BINARY]
+ *     node test/compat/etcd-clients/upstream.ts --checkout etcd [--suite e2e] [--run PATTERN] [--skip PATTERN] [--etcd BINARY]
  *
  * `tests/common` drives members through the real `etcdctl`. Members are quorate behind etcd's flags (`as-etcd.mjs`), or another binary
  * for comparison. Needs Go; nothing of etcd is kept here. The last line is `N passed, N failed, N skipped`.

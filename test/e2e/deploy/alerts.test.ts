@@ -7,7 +7,6 @@ import { execFileSync } from "node:child_process";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { IS_NIGHTLY } from "../../support/budget.ts";
@@ -200,7 +199,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
     process.stdout.write(await metrics.render(() => renderMetrics(member)), () => process.exit());`;
   const file = join(root, "open.ts");
   writeFileSync(file, program);
-  const page = execFileSync("/bin/sh", ["-c", `ulimit -n 140; exec "$0" "$@"`, process.execPath, ...RUN_TS, file], {
+  const page = execFileSync("/bin/sh", ["-c", `ulimit -n 140; exec "$0" "$@"`, process.execPath, file], {
     encoding: "utf8",
   });
   const scrapes = new Scrapes();

@@ -1,5 +1,5 @@
 /**
- * `npx tsx test/e2e/deploy/production.ts`: executes docs/operations/deployment.md and upgrades-and-membership.md
+ * `node test/e2e/deploy/production.ts`: executes docs/operations/deployment.md and upgrades-and-membership.md
  * literally. Each machine is a set of Linux namespaces with its own address, host name and files. Needs root on Linux,
  * Python, and npm's registry. `ssh`, `scp` and `systemctl` are stubs.
  *

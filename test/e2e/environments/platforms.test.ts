@@ -4,7 +4,6 @@ import { createServer } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { Node } from "../../../src/index.ts";
 import { MAIN, quorate, type RunOptions, start } from "../../support/cli.ts";
 import { fastDirectory, temporaryDir } from "../../support/directory.ts";
@@ -15,7 +14,7 @@ const RULES = ["--require", support("as-platform.cjs")];
 const ON_WINDOWS: RunOptions = { program: [...RULES, MAIN], env: { PLATFORM: "win32" } };
 
 function step(name: string, env: Readonly<Record<string, string>>) {
-  const program = [...RUN_TS, ...RULES, support("platform-steps.ts")];
+  const program = [...RULES, support("platform-steps.ts")];
   return quorate([name, temporaryDir(onTestFinished, fastDirectory())], { program, env });
 }
 

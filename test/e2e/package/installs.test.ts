@@ -11,9 +11,7 @@ test("only installers get NODE_EXTRA_CA_CERTS", async () => {
     import { run } from "./test/support/packages.ts";
     const said = await run(".", "node", "-p", "process.env.NODE_EXTRA_CA_CERTS");
     console.log(String(process.env.NODE_EXTRA_CA_CERTS), said.trim());`;
-  expect(await run(ROOT, process.execPath, "--import=tsx", "--input-type=module", "-e", program)).toBe(
-    "undefined proxy.pem\n",
-  );
+  expect(await run(ROOT, process.execPath, "--input-type=module", "-e", program)).toBe("undefined proxy.pem\n");
 });
 
 test("a failed install skips its test, but fails a release with npm's error", async () => {

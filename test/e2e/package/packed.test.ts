@@ -139,7 +139,7 @@ it("type-checks with a recent TypeScript, under any `types` setting", { tags: ["
   expect(await compile()).toBe("");
   writeFileSync(join(app, "tsconfig.json"), '{ "compilerOptions": { "target": "es2022" } }');
   expect(await compile()).toBe("");
-  expect(await run(app, join(ROOT, "node_modules/.bin/tsx"), "app.ts")).toBe("hello\nI hold the lock\n");
+  expect(await run(app, "node", "app.ts")).toBe("hello\nI hold the lock\n");
 
   // A browser project has no Node.js types.
   rmSync(join(app, "node_modules"), { recursive: true });
@@ -250,8 +250,7 @@ const bin = (name: string): string => join(ROOT, "node_modules/.bin", name);
 
 it.each([
   ["require", "app.cjs", `const { Node } = require("quorate");\n${PRINTED}`, ["node", "app.cjs"]],
-  ["tsx as an ES module", "app.mts", `${IMPORT}\n${PRINTED}`, [bin("tsx"), "app.mts"]],
-  ["tsx as CommonJS", "app.cts", `${IMPORT}\n${PRINTED}`, [bin("tsx"), "app.cts"]],
+  ["Node.js's type stripping", "app.mts", `${IMPORT}\n${PRINTED}`, ["node", "app.mts"]],
   [
     "vitest",
     "app.test.ts",
@@ -266,6 +265,17 @@ it.each([
 
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const LONG_TIMEOUT = { timeout: 600_000 };
+
+it("runs a member in a worker thread under tsx, as an ES module and as CommonJS", LONG_TIMEOUT, async ({ skip }) => {
+  const tools = await installed("tsx@4.23.18");
+  if (tools === undefined) return skip("needs tsx from npm's registry");
+  for (const file of ["app.mts", "app.cts"]) {
+    const dir = folder(`tsx-${file}`);
+    writeFileSync(join(dir, file), `${IMPORT}\n${PRINTED}`);
+    expect(await run(dir, join(tools, "node_modules/.bin/tsx"), file), file).toMatch(/^hello$/m);
+  }
+});
+
 /** CI tests one runtime and one bundler. The others run at night and before a release. */
 const optionsOf = (isInCi: boolean) => ({ ...LONG_TIMEOUT, tags: isInCi ? [] : ["nightly"] });
 

@@ -56,7 +56,7 @@ echo "== build"
 windows node scripts/build.mjs
 
 echo "== smoke test"
-windows node --import tsx test/e2e/smoke/smoke.ts
+windows node test/e2e/smoke/smoke.ts
 
 echo "== Ctrl-C"
 rm "$log"

@@ -1,5 +1,5 @@
 /**
- * Records the on-disk fixtures of a release: `npx tsx test/e2e/upgrade/record.ts 0.1.0`. They are committed as that
+ * Records the on-disk fixtures of a release: `node test/e2e/upgrade/record.ts 0.1.0`. They are committed as that
  * release wrote them, and never regenerated.
  *
  * The data directory is that of a killed member. Its first run left a flushed state, and its second a WAL with every
@@ -22,7 +22,7 @@ import { enableUsers } from "../../support/users.ts";
 import { contentsOf, REPLICA, ROOT, sealedOptions } from "./contents.ts";
 
 const [release, dir] = process.argv.slice(2);
-if (release === undefined) throw new Error("usage: npx tsx test/e2e/upgrade/record.ts RELEASE");
+if (release === undefined) throw new Error("usage: node test/e2e/upgrade/record.ts RELEASE");
 if (dir === undefined) await record(release);
 else await live(dir);
 

@@ -8,7 +8,6 @@
 import { cpSync, rmSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { type Client, connect, listBackups, Node, restoreSnapshot, withLock } from "../../../src/index.ts";
 import type { RunSummary } from "../../robustness/framework/report.ts";
 import { MAIN, quorate, type Running, start } from "../../support/cli.ts";
@@ -257,7 +256,7 @@ test.each([
 ])("a rolling upgrade under faults: %s", { timeout: 10 * MINUTES }, async (_, guarantee, nodes, flags, faults) => {
   const own = ["--from", resolve(old, "../../.."), "--nodes", `${nodes}`, "--faults", faults.join(), ...flags];
   const { code, stdout, stderr } = await quorate([...own, "--seconds", "60", "--out", temporaryDir(), "--json"], {
-    program: [...RUN_TS, "test/robustness/jepsen/main.ts"],
+    program: ["test/robustness/jepsen/main.ts"],
   });
   expect(code, stderr).toBe(0);
   const [run] = (JSON.parse(stdout) as { runs: RunSummary[] }).runs;

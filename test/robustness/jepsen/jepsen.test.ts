@@ -2,7 +2,6 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { describe, expect, test } from "vitest";
-import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { History, operationsOf } from "../../../src/testing/history.ts";
 import { built } from "../../support/build.ts";
 import { quorate, type Ran } from "../../support/cli.ts";
@@ -15,7 +14,7 @@ const root = fileURLToPath(new URL("../../..", import.meta.url));
 built();
 
 const jepsen = (...args: readonly string[]): Promise<Ran> =>
-  quorate(args, { cwd: root, program: [...RUN_TS, "test/robustness/jepsen/main.ts"] });
+  quorate(args, { cwd: root, program: ["test/robustness/jepsen/main.ts"] });
 
 describe("npm run jepsen", () => {
   test("a short run under faults keeps every guarantee, and writes its history, fault schedule and report", async () => {

@@ -56,10 +56,7 @@ async function runCluster(manifest: string, events: readonly string[]): Promise<
   // No variable of the user's reaches the cluster, above all no KUBECONFIG.
   const env = { ...PROGRAMS_ENV, HOME: folders.state, TASK: JSON.stringify(task) };
   // The shell stays process 1, which must reap orphans.
-  const script = confined([
-    `'${process.execPath}' --no-warnings --import tsx test/robustness/kubernetes/worker.ts`,
-    "exit",
-  ]);
+  const script = confined([`'${process.execPath}' --no-warnings test/robustness/kubernetes/worker.ts`, "exit"]);
   const child = spawn("unshare", script, { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
   interrupt.signal.addEventListener("abort", () => child.kill("SIGKILL"));
 

@@ -19,7 +19,7 @@ import { temporaryDir } from "../../support/directory.ts";
 const n1 = { name: "n1", clientUrl: "ws://127.0.0.1:7400", peerUrl: "ws://127.0.0.1:7401" };
 const n2 = { name: "n2", clientUrl: "ws://127.0.0.1:7402", peerUrl: "ws://127.0.0.1:7403" };
 
-test("the published JSON schema is the one in the code (npx tsx scripts/generate-schema.ts rewrites it)", () => {
+test("the published JSON schema is the one in the code (node scripts/generate-schema.ts rewrites it)", () => {
   expect(JSON.parse(readFileSync(SCHEMA_FILE, "utf8"))).toEqual(JSON.parse(JSON.stringify(clusterConfigJsonSchema())));
 });
 

@@ -5,7 +5,6 @@ import { mkdir, readdir, readFile, rm, stat, statfs, symlink, truncate, writeFil
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { beforeEach, describe, expect, test } from "vitest";
-import { RUN_TS } from "../../../scripts/run-ts-flags.ts";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { NodeDisk } from "../../../src/platform/node/disk.ts";
 import { isTrustedFileSystem } from "../../../src/platform/node/leveldb/directory.ts";
@@ -162,7 +161,7 @@ describe("a database", () => {
   test("that another process has open is in use, whatever that process does to its tables", async () => {
     await build(3);
     const script = fileURLToPath(new URL("./hold-database.ts", import.meta.url));
-    const held = execFile(process.execPath, [...RUN_TS, script, root, "d"]);
+    const held = execFile(process.execPath, [script, root, "d"]);
     try {
       await new Promise<void>((resolve, reject) => {
         held.stdout!.once("data", () => resolve());

@@ -309,7 +309,7 @@ describe("on a real disk", () => {
     const root = temporaryDir();
     const script = fileURLToPath(new URL("./limited-writer.ts", import.meta.url));
     const { stdout } = await promisify(execFile)("sh", [
-      ...["-c", `ulimit -f ${blocks}; exec "$0" --import tsx "$@"`],
+      ...["-c", `ulimit -f ${blocks}; exec "$0" "$@"`],
       ...[process.execPath, script, root, what],
     ]);
     const { acknowledged, failure, later } = JSON.parse(stdout) as Record<string, unknown>;

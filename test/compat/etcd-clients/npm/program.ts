@@ -1,6 +1,6 @@
 /**
  * Typical uses of the unmodified npm package `etcd3`. Each prints its results, with relative revisions and without ids:
- * `ETCD_ENDPOINTS=127.0.0.1:2379 tsx program.ts`. The server must be empty.
+ * `ETCD_ENDPOINTS=127.0.0.1:2379 node program.ts`. The server must be empty.
  */
 import { once } from "node:events";
 import { Etcd3, type IKeyValue, type Watcher } from "etcd3";

@@ -1,5 +1,5 @@
 // Writers and a watcher on etcd's own Go client while members die and restart. It prints "ready" once everything runs, works until its
-// input ends, then reads everything back and prints a verdict. `npx tsx test/compat/etcd-clients/failover.ts` starts it and torments the members.
+// input ends, then reads everything back and prints a verdict. `node test/compat/etcd-clients/failover.ts` starts it and torments the members.
 //
 // Each writer counts up its own key. A write is in one of three states: acknowledged, refused, or unknown. The rules:
 //   - a value that was acknowledged is in the history, once
