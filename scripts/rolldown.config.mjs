@@ -25,10 +25,9 @@ const CHECK_OF_NODE = `if (parseInt(process.versions.node, 10) < ${OLDEST_NODE})
 const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string" ? __filename : process.argv[1]).href';
 
 /**
- * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`. The
- * `devDependencies` are bundled: libraries that cannot be required, and msgpackr, whose extensions are global.
- * Users get a fix of a bundled library only with our next release. So no such library may parse untrusted input:
- * msgpackr only encodes, and the others read only the operator's own CA and commands.
+ * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`.
+ * msgpackr is bundled, because its extensions are global. Users get a fix of a bundled library only with our next release.
+ * So no such library may parse untrusted input: msgpackr only encodes.
  */
 export const forNode = (commit) => ({
   input: ENTRIES,
