@@ -1,7 +1,7 @@
 import { unlessAborted } from "../base/abort.ts";
 import { forCaller, malformedRequest, StoreError } from "../base/errors.ts";
 import type { Revision } from "../base/ids.ts";
-import { createSha256 } from "../base/sha256.ts";
+import { createSha256 } from "../platform/sha256.ts";
 import type { Channel } from "../protocol/channel.ts";
 import type { ResponseHeader } from "../protocol/key-value.ts";
 import type { SnapshotRequest } from "../protocol/requests.ts";

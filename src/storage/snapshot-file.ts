@@ -30,9 +30,9 @@ import {
   type Term,
   term,
 } from "../base/ids.ts";
-import { createSha256 } from "../base/sha256.ts";
 import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
+import { createSha256 } from "../platform/sha256.ts";
 import { otherFormat } from "./corruption.ts";
 import { CHUNK_BYTES } from "./snapshot-format.ts";
 import { SnapshotReader } from "./snapshot-reader.ts";

@@ -180,6 +180,7 @@ const ALLOWED: readonly { readonly file: string; readonly what: string; readonly
     what: "setImmediate",
     because: "the simulator drains microtasks through one real setImmediate per event",
   },
+  { file: "src/platform/sha256.ts", what: "a node: module", because: "a hash is the same in every replay" },
 ];
 
 function rule(pattern: RegExp, what: string, reason: string, remedy: string): Rule {

@@ -1,6 +1,5 @@
 /** Snapshot files of a state machine that has applied some commands, without a server. */
-import { createHmac } from "node:crypto";
-import { sha256 } from "@noble/hashes/sha2.js";
+import { createHash, createHmac } from "node:crypto";
 import { MemoryDisk } from "../../src/platform/memory-disk.ts";
 import type { StateMachine } from "../../src/state-machine/state-machine.ts";
 import { snapshotPieces } from "../../src/storage/snapshot-file.ts";
@@ -44,7 +43,7 @@ export async function snapshotFileFrom(state: StateBackend, machine: StateMachin
     compactRevision: machine.compactRevision,
     serverVersion: "0.0.1",
   };
-  const digest = sha256.create();
+  const digest = createHash("sha256");
   const pieces: Uint8Array[] = [];
   for await (const piece of snapshotPieces(head, snapshot)) {
     pieces.push(piece.slice());

@@ -1,8 +1,6 @@
 /** Node.js implementations for `base/`, where they are faster or safer than plain JavaScript. */
-import { createHash } from "node:crypto";
 import { markAsUntransferable } from "node:worker_threads";
 import { EMPTY, encodeUtf8, setByteStringConverter } from "../../base/bytes.ts";
-import { type Sha256, setSha256 } from "../../base/sha256.ts";
 import { setSlabPinner } from "../../base/slab.ts";
 
 const scratch = Buffer.alloc(1_024);
@@ -15,11 +13,6 @@ function latin1Of(bytes: Uint8Array): string {
   return scratch.toString("latin1", 0, length);
 }
 
-function nodeSha256(): Sha256 {
-  const hash = createHash("sha256");
-  return { update: (bytes) => void hash.update(bytes), digest: () => new Uint8Array(hash.digest()) };
-}
-
 /** Call this before the application receives any bytes. */
 export function useNodeBytes(): void {
   // Many arrays share one buffer, a slab. If an application transferred one of them to another thread, all of them
@@ -30,5 +23,4 @@ export function useNodeBytes(): void {
   // All empty arrays share this buffer.
   markAsUntransferable(EMPTY.buffer);
   setByteStringConverter(latin1Of);
-  setSha256(nodeSha256);
 }

@@ -2,7 +2,7 @@
 
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
-import { createSha256 } from "../../base/sha256.ts";
+import { createSha256 } from "../../platform/sha256.ts";
 import type { ServedWatch } from "../../protocol/channel.ts";
 import {
   HEALTH_WATCH,

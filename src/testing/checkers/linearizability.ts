@@ -13,8 +13,8 @@
  * If no write fits a gap, the search jumps back to the last choice that matters for the conflict (conflict-directed
  * backjumping, Prosser 1993).
  */
-import { sha256 } from "@noble/hashes/sha2.js";
 import { encodeUtf8, viewOf } from "../../base/bytes.ts";
+import { createSha256 } from "../../platform/sha256.ts";
 import {
   describeOperation,
   type HistoryKeyValue,
@@ -302,7 +302,9 @@ const EMPTY_FINGERPRINT: Fingerprint = [0, 0, 0, 0];
 
 /** Hashes a string. `combine` combines several hashes into one, independent of their order. */
 function fingerprintOf(text: string): Fingerprint {
-  const view = viewOf(sha256(encodeUtf8(text)));
+  const hash = createSha256();
+  hash.update(encodeUtf8(text));
+  const view = viewOf(hash.digest());
   return [view.getInt32(0), view.getInt32(4), view.getInt32(8), view.getInt32(12)];
 }
 

@@ -1,8 +1,6 @@
 /** Node's native implementations give the same results as plain JavaScript. */
-import { sha256 } from "@noble/hashes/sha2.js";
 import { expect, test } from "vitest";
 import { concatBytes, EMPTY, fromByteString, toByteString } from "../../../src/base/bytes.ts";
-import { createSha256 } from "../../../src/base/sha256.ts";
 import { useNodeBytes } from "../../../src/platform/node/bytes.ts";
 
 test("native byte strings match at any length and buffer offset", () => {
@@ -16,14 +14,6 @@ test("native byte strings match at any length and buffer offset", () => {
     expect(text === plain[i]).toBe(true);
     expect(Buffer.compare(fromByteString(text), view)).toBe(0);
   }
-});
-
-test("the native SHA-256 matches, also for views and empty parts", () => {
-  const all = Uint8Array.from({ length: 70_000 }, (_, i) => (i * 31) ^ (i >>> 8));
-  useNodeBytes();
-  const digest = createSha256();
-  for (const part of [all.subarray(0, 63), EMPTY, all.subarray(63)]) digest.update(part);
-  expect(digest.digest()).toStrictEqual(sha256(all));
 });
 
 test("the shared empty array cannot be detached by a transfer", () => {
