@@ -112,6 +112,7 @@ function startOf(bytes: Uint8Array): string | undefined {
   return undefined;
 }
 
+/** Browsers of 2024 lack `toBase64`. */
 function base64Of(bytes: Uint8Array): string {
   let text = "";
   for (const byte of bytes) text += String.fromCharCode(byte);

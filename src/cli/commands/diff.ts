@@ -39,7 +39,7 @@ Prints each key that differs, and exits with code 1 if there is one:
       const { from, to, counts, found } = compared;
       const different = Object.values(counts).reduce((sum, count) => sum + count, 0);
       if (options.json === true) {
-        const listed = found.map(({ key, difference }) => ({ key: Buffer.from(key).toString("base64"), difference }));
+        const listed = found.map(({ key, difference }) => ({ key: key.toBase64(), difference }));
         process.stdout.write(`${JSON.stringify({ from, to, different, ...counts, found: listed })}\n`);
       } else {
         for (const { key, difference } of found) {

@@ -52,10 +52,6 @@ export function omitEmpty(value: Json | undefined): Json | undefined {
   return value && (!isList(value) || value.length > 0) ? value : undefined;
 }
 
-export function base64(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("base64");
-}
-
 /** With `hexIds`, member and cluster ids are hexadecimal strings. */
 export function responseJson({ header, result }: Response, hexIds?: boolean): JsonObject {
   const first = { header: headerJson(header, hexIds) };
@@ -102,7 +98,7 @@ function rowsJson(rows: FieldRows, message: object, hexIds?: boolean): JsonObjec
 }
 
 export function fieldJson<T>({ form }: Field<T>, value: T, hexIds?: boolean): Json {
-  if (form === "bytes") return base64(value as Uint8Array);
+  if (form === "bytes") return (value as Uint8Array).toBase64();
   if (form === "id" && hexIds === true) return formatId(value as bigint);
   if (form === "header") return { revision: omitEmpty(value as number) };
   if (form === "noHeader") return {};
@@ -135,6 +131,6 @@ function keyValuesJson(kvs: readonly KeyValue[]): Json {
 function keyValueText(kv: KeyValue): string {
   const { key, createRevision, modRevision, version, value, lease } = kv;
   if (!(key.length && createRevision && modRevision && version)) return goJson(fieldJson(keyValue, kv));
-  const head = `"key":"${base64(key)}","create_revision":${createRevision},"mod_revision":${modRevision},"version":${version}`;
-  return `{${head}${value.length > 0 ? `,"value":"${base64(value)}"` : ""}${lease === 0n ? "" : `,"lease":${lease}`}}`;
+  const head = `"key":"${key.toBase64()}","create_revision":${createRevision},"mod_revision":${modRevision},"version":${version}`;
+  return `{${head}${value.length > 0 ? `,"value":"${value.toBase64()}"` : ""}${lease === 0n ? "" : `,"lease":${lease}`}}`;
 }

@@ -24,7 +24,7 @@ import type { SnapshotSummary } from "../../storage/snapshot-file.ts";
 import { fail } from "../exit.ts";
 import { autopilotText, backupText } from "./autopilot-text.ts";
 import type { Format } from "./formats.ts";
-import { base64, fieldJson, goJson, headerJson, type Json, omitEmpty, responseJson } from "./go-json.ts";
+import { fieldJson, goJson, headerJson, type Json, omitEmpty, responseJson } from "./go-json.ts";
 import { quote, quoteText } from "./go-quote.ts";
 
 export interface OutputOptions {
@@ -97,7 +97,13 @@ function shownJson(response: Response, hex: boolean): Json {
     case "leaseTimeToLive": {
       const { id, ttl, grantedTtl, keys } = result;
       // Go prints an absent list as null.
-      return { ...headerJson(header), id, ttl, "granted-ttl": grantedTtl, keys: omitEmpty(keys.map(base64)) ?? null };
+      return {
+        ...headerJson(header),
+        id,
+        ttl,
+        "granted-ttl": grantedTtl,
+        keys: omitEmpty(keys.map((key) => key.toBase64())) ?? null,
+      };
     }
     case "leaseList":
       return { ...headerJson(header), leases: result.leases.map((id) => ({ id })) };
@@ -520,7 +526,7 @@ function treeLines(prefix: Uint8Array, { below, more }: Subtree, indent: string,
 function treeJson({ below, more }: Subtree): Json {
   return {
     entries: below.map((branch) => ({
-      key: base64(branch.key),
+      key: branch.key.toBase64(),
       isFolder: omitEmpty(branch.isFolder),
       count: branch.count,
       mod_revision: omitEmpty(branch.modRevision),

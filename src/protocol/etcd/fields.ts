@@ -7,7 +7,7 @@ import type { ClusterId, LeaseId, MemberId, Revision } from "../../base/ids.ts";
 import { snake } from "../fields.ts";
 import { httpUrl, webSocketUrl } from "../urls.ts";
 import type { WatchId } from "../watch.ts";
-import { fromBase64, type Json, toBase64 } from "./json.ts";
+import { fromBase64, type Json } from "./json.ts";
 import { LENGTH, type ProtobufReader, type ProtobufWriter, tagOf, VARINT } from "./protobuf.ts";
 
 export interface ProtobufField<T> {
@@ -158,7 +158,7 @@ export const bytes: ProtobufField<Uint8Array> = scalar({
   wire: LENGTH,
   write: (to, value) => to.bytes(value),
   read: (from) => from.bytes(),
-  toJson: toBase64,
+  toJson: (bytes) => bytes.toBase64(),
   fromJson: (json) => fromBase64(textOf(json)),
 });
 

@@ -1,5 +1,5 @@
 /** JSON for etcd's gateway: 64-bit integers stay exact, and bytes are base64. */
-import { decodeUtf8, fromByteString, toByteString } from "../../base/bytes.ts";
+import { decodeUtf8 } from "../../base/bytes.ts";
 
 export type Json = string | number | boolean | null | readonly Json[] | JsonObject;
 export interface JsonObject {
@@ -18,15 +18,11 @@ export function parseJson(bytes: Uint8Array): Json {
   return JSON.parse(text.replace(STRING_OR_LONG_NUMBER, (found) => (found.startsWith('"') ? found : `"${found}"`)));
 }
 
-export function toBase64(bytes: Uint8Array): string {
-  return btoa(toByteString(bytes));
-}
-
 /** Accepts the URL-safe alphabet too, with or without padding. Throws `RangeError`. */
 export function fromBase64(text: string): Uint8Array {
   if (!/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw new RangeError("not base64");
   try {
-    return fromByteString(atob(text.replaceAll("-", "+").replaceAll("_", "/")));
+    return Uint8Array.fromBase64(text.replaceAll("-", "+").replaceAll("_", "/"));
   } catch {
     throw new RangeError("not base64");
   }

@@ -149,7 +149,7 @@ const BCRYPT = /^\$2[aby]?\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{53}$/;
 function decodeHash(base64: string): string {
   let hash = "";
   try {
-    hash = decodeUtf8(Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0)));
+    hash = decodeUtf8(Uint8Array.fromBase64(base64));
   } catch {
     // The check below rejects it.
   }
