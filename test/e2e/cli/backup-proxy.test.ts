@@ -5,13 +5,18 @@ import { createServer } from "node:https";
 import { connect } from "node:net";
 import { pipeline } from "node:stream";
 import { expect, onTestFinished, test } from "vitest";
+import { findBun } from "../../support/bun.ts";
 import { CertificateFolder, issue } from "../../support/certificates.ts";
-import { quorate, temporaryDir } from "../../support/cli.ts";
+import { MAIN, quorate, type RunOptions, temporaryDir } from "../../support/cli.ts";
 import { MetadataServer } from "../../support/cloud-identity.ts";
 import { listen } from "../../support/listen.ts";
+import { binaryOf, nodeOf } from "../../support/registry.ts";
+
+const S3 = ["s3://bucket?", "<ListBucketResult><Name>bucket</Name></ListBucketResult>"] as const;
+const GCS = ["gs://bucket?", '{ "kind": "storage#objects" }'] as const;
 
 /** An empty store, and a proxy in `HTTPS_PROXY` that leads only there. `list` returns whether it has used the proxy. */
-async function behindProxy(bucket: string, listing: string) {
+async function behindProxy(bucket: string, listing: string, runtime: RunOptions = {}) {
   const [ca, metadata] = await Promise.all([CertificateFolder.make(), MetadataServer.start()]);
   onTestFinished(() => {
     ca.remove();
@@ -23,15 +28,19 @@ async function behindProxy(bucket: string, listing: string) {
     createServer(tls, (_, response) => response.setHeader("content-type", "application/xml").end(listing)),
   );
   let isUsed = false;
-  const proxy = createProxy().on("connect", (_, client) => {
+  const proxy = createProxy().on("connect", ({ headers }, client) => {
     isUsed = true;
+    if (headers["proxy-authorization"] !== `Basic ${btoa("ada:p@ss")}`) {
+      client.end("HTTP/1.1 407 Proxy Authentication Required\r\ncontent-length: 0\r\n\r\n");
+      return;
+    }
     client.write("HTTP/1.1 200 OK\r\n\r\n");
     pipeline(client, connect(port, "127.0.0.1"), client, () => {});
   });
+  const address = `127.0.0.1:${await listen(proxy)}`;
   const env = {
     ...metadata.env(temporaryDir()),
     NODE_EXTRA_CA_CERTS: trustedCaFile,
-    HTTPS_PROXY: `http://127.0.0.1:${await listen(proxy)}`,
     // Only the metadata server is reached directly.
     NO_PROXY: `http://${metadata.env("").GCE_METADATA_HOST}`,
     no_proxy: "",
@@ -40,17 +49,21 @@ async function behindProxy(bucket: string, listing: string) {
     AWS_REGION: "us-east-1",
     AZURE_STORAGE_KEY: btoa("key"),
   };
-  return async (more: Record<string, string>) => {
+  return async (more: Record<string, string>, password = "p%40ss") => {
     isUsed = false;
     const url = `${bucket}endpoint=https://localhost:${port}`;
-    const { code, stderr } = await quorate(["snapshot", "list", url], { env: { ...env, ...more } });
+    const HTTPS_PROXY = `http://ada:${password}@${address}`;
+    const { code, stderr } = await quorate(["snapshot", "list", url], {
+      ...runtime,
+      env: { ...env, HTTPS_PROXY, ...more },
+    });
     return { isUsed, error: code === 0 ? undefined : stderr };
   };
 }
 
 test.each([
-  ["s3://bucket?", "<ListBucketResult><Name>bucket</Name></ListBucketResult>", false],
-  ["gs://bucket?", '{ "kind": "storage#objects" }', false],
+  [...S3, false],
+  [...GCS, false],
   [
     "az://bucket?account=account&",
     '<EnumerationResults ContainerName="bucket"><Blobs /><NextMarker /></EnumerationResults>',
@@ -61,3 +74,24 @@ test.each([
   expect(await list({})).toEqual({ isUsed: isUsedAlways, error: undefined });
   expect(await list({ QUORATE_BACKUP_USE_PROXY: "true" })).toEqual({ isUsed: true, error: undefined });
 });
+
+for (const [name, find, ...words] of [
+  ["this Node.js", async () => process.execPath],
+  ["Node.js 26.0", () => nodeOf("26.0.0")],
+  ["Bun", findBun],
+  ["Deno", () => binaryOf(`@deno/${process.platform}-${process.arch}-glibc`, "2.9.10", "deno"), "run", "-A"],
+] as const) {
+  const options = { tags: ["nightly"], timeout: 600_000 };
+  test(`${name} uses the proxy, and shows no password that it rejects`, options, async ({ skip }) => {
+    const executable = await find();
+    if (executable === undefined) return skip(`needs ${name} from npm's registry`);
+    const env = { QUORATE_BACKUP_USE_PROXY: "true" };
+    for (const [bucket, listing] of [S3, GCS]) {
+      const list = await behindProxy(bucket, listing, { executable, program: [...words, MAIN] });
+      expect(await list(env), bucket).toEqual({ isUsed: true, error: undefined });
+      const { error } = await list(env, "hunter2");
+      expect(error).toContain("407");
+      expect(error).not.toContain("hunter2");
+    }
+  });
+}

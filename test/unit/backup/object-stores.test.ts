@@ -343,6 +343,10 @@ describe("s3:", () => {
 test.each([
   [{ QUORATE_BACKUP_USE_PROXY: "yes" }, "must be true or false"],
   [{ QUORATE_BACKUP_USE_PROXY: "true", HTTPS_PROXY: "ada:hunter2@proxy" }, "needs an http: or https: URL"],
+  [
+    { QUORATE_BACKUP_USE_PROXY: "true", HTTPS_PROXY: "http://ada:hunter2%@127.0.0.1:1" },
+    "needs an http: or https: URL",
+  ],
 ])("the settings %j of a proxy get BAD_CONFIG", async (env, text) => {
   const error = await failureOf(scriptedStore("s3", () => {}, env));
   expect(error).toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining(text) });

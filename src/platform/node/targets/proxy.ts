@@ -1,8 +1,29 @@
 /** The way to S3 and to Google Cloud Storage through a proxy. Azure's SDK uses `HTTPS_PROXY` by itself. */
-import type { Agent } from "node:https";
-import type * as Library from "https-proxy-agent";
+import { Agent, type RequestOptions } from "node:https";
+import type { Duplex } from "node:stream";
 import { badConfig } from "../../../base/errors.ts";
-import { loadPackage } from "./object-store.ts";
+
+/** Node.js 26.0 quotes the proxy's URL, with its password, in the error of a failed tunnel. This agent removes the password. */
+class ProxyAgent extends Agent {
+  readonly #url: URL;
+
+  constructor(url: URL) {
+    // Without `NO_PROXY`, because the user has asked for the proxy.
+    super({ keepAlive: true, proxyEnv: { HTTPS_PROXY: url.href } });
+    this.#url = url;
+  }
+
+  override createConnection(
+    options: RequestOptions,
+    done?: (error: Error | null, socket: Duplex) => void,
+  ): Duplex | null | undefined {
+    const redacted = (text = ""): string => text.replaceAll(this.#url.href, this.#url.origin);
+    return super.createConnection(options, (error, socket) => {
+      if (error) Object.assign(error, { message: redacted(error.message), stack: redacted(error.stack) });
+      done?.(error, socket);
+    });
+  }
+}
 
 /**
  * The agent for HTTPS requests, or undefined for direct ones. `HTTPS_PROXY` alone is not enough, because many machines set it for
@@ -13,9 +34,10 @@ export function proxyAgent(): Agent | undefined {
   if (/^(|0|false)$/.test(use)) return undefined;
   if (!/^(1|true)$/.test(use)) throw badConfig("QUORATE_BACKUP_USE_PROXY must be true or false");
   const url = HTTPS_PROXY || https_proxy || "";
-  if (!/^https?:\/\//.test(url) || !URL.canParse(url)) {
-    throw badConfig("QUORATE_BACKUP_USE_PROXY needs an http: or https: URL in HTTPS_PROXY");
+  try {
+    if (/^https?:\/\//.test(url)) return new ProxyAgent(new URL(url));
+  } catch {
+    // The URL, or an escape in its password, is malformed.
   }
-  const { HttpsProxyAgent } = loadPackage<typeof Library>("https-proxy-agent", "a store behind a proxy");
-  return new HttpsProxyAgent(url, { keepAlive: true });
+  throw badConfig("QUORATE_BACKUP_USE_PROXY needs an http: or https: URL in HTTPS_PROXY");
 }
