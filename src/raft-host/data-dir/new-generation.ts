@@ -128,7 +128,10 @@ export async function leaveSeal(dir: DataDir, machine: StateMachine, clock: Cloc
   return offered(origin);
 }
 
-/** After a recovery, all members join with a snapshot, because one of an earlier release could not read the command. */
+/**
+ * A recovery has no origin, so all members join with a snapshot, and the backups begin a new chain. Its state may be another
+ * than the one at which the last chain was sealed. Its live leases may also be too many for a report.
+ */
 function offered(origin: Origin): Origin | undefined {
   return origin.command.recovery === undefined ? origin : undefined;
 }

@@ -70,10 +70,10 @@ export const RAFT_HOST_MUTANTS: readonly Mutant[] = [
   ),
   pilot(
     "offers-recovery-in-place",
-    "a member of an earlier release gets a command that it cannot read",
+    "the backups after a recovery continue the chain of another state",
     { in: "offered", find: "origin.command.recovery === undefined", replace: "true" },
-    "the others join with a snapshot",
-    "restart",
+    "goes forth to a sealed state",
+    "going-back",
   ),
   recovered(
     "going-back-drops-leases",

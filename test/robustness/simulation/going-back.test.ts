@@ -166,6 +166,17 @@ describe("a healthy cluster", () => {
     expect([await rig.get("a"), rig.replicas.failures]).toEqual(["later", []]);
   });
 
+  test("that goes forth to a sealed state does not continue the backups of the state that it has left", async () => {
+    const rig = await started(2, ["a"], withBackup());
+    const { undoRevision } = await command(rig, await makeMistake(rig, "a"));
+    await backedUp(rig, "left");
+    await command(rig, undoRevision!);
+    const kept = await backedUp(rig, "kept");
+    await rig.put("a", "bad");
+    await command(rig, kept);
+    expect([await rig.get("a"), rig.replicas.failures]).toEqual(["kept", []]);
+  });
+
   test("goes back to a time, also to one after its last upload", async () => {
     const rig = await started(2, ["a"], withBackup({ intervalMs: 3_600_000 }));
     await rig.world.runFor(500);

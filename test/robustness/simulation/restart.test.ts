@@ -592,7 +592,7 @@ describe("a target", () => {
   });
 });
 
-test("after a recovery of one sealed directory, the others join with a snapshot, as any release can", async () => {
+test("after a recovery of one sealed directory, the others join with a snapshot", async () => {
   const rig = await stopped(46, THREE);
   await rig.world.settle(recoverDirectory(rig.world.host("a").boot(), {}));
   rig.world.host("a").kill("process");
