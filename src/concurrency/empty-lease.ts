@@ -34,9 +34,9 @@ export async function revokeEmptyLease(client: ClientView, id: LeaseId): Promise
     unsubscribe();
     return (revoking ??= send().then(unregister));
   };
-  const timer = clock.after(DELAY_MS, revoke);
+  const timer = clock.after(DELAY_MS, () => void revoke());
   timer.unref?.();
-  const unsubscribe = sessions.onNextWrite(revoke);
+  const unsubscribe = sessions.onNextWrite(() => void revoke());
   const unregister = sessions.add({
     abort: () => sessions.addCleanup(briefly(revoke())),
     revoke: () => briefly(revoke()),

@@ -645,14 +645,15 @@ async function runAndWarnIfStuck<T>(
 ): Promise<T> {
   const { client } = leadership.session;
   const returned = new Cancellation();
-  const unsubscribe = onceAborted(leadership.signal, async () => {
+  const warnIfStuck = async (): Promise<void> => {
     using context = new ClientCallContext(client, {});
     await context.pause(STUCK_MS, returned);
     if (returned.aborted || context.ended !== undefined || leadership.isReleased) return;
     const effect = leadership.isLost ? "It campaigns again" : "A successor takes over";
     const problem = `the function of ${who} has ignored its aborted signal for ${STUCK_MS / 1_000} s`;
     client.host.warn(`${problem}. ${effect} only when the function has returned`, "stuck", who);
-  });
+  };
+  const unsubscribe = onceAborted(leadership.signal, () => void warnIfStuck());
   try {
     return await fn(leadership);
   } finally {

@@ -60,9 +60,10 @@ export class WatchPermissions {
     const { raftHost, authenticator, clock, requestTimeoutMs } = this.#options;
     const deadline = clock.now() + requestTimeoutMs;
     this.#waiting = [];
-    (authenticator.isAuthenticated(this.#identity)
-      ? raftHost.linearizable(deadline)
-      : authenticator.linearizableForUnauthenticated(deadline, this.#identity)
+    void (
+      authenticator.isAuthenticated(this.#identity)
+        ? raftHost.linearizable(deadline)
+        : authenticator.linearizableForUnauthenticated(deadline, this.#identity)
     )
       // The read may be rejected immediately. Without yielding, the queued requests of all streams would run in one
       // event loop iteration.

@@ -50,4 +50,4 @@ async function main() {
   }
 }
 
-main();
+void main();

@@ -513,7 +513,7 @@ describe.each(["this release", "etcd's API"] as const)("with %s", (backend) => {
       await stage.world.runFor(3_000);
       for (const name of stage.cluster.names) stage.cluster.start(name);
       await stage.world.runFor(10_000);
-      if (waiting) expect(await stage.settle(holder.release())).toBe(true);
+      if (how === "timeout") expect(await stage.settle(holder.release())).toBe(true);
       await stage.settle(expectNothingLeft(client));
     },
   );

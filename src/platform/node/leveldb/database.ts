@@ -106,6 +106,7 @@ class NodeIterator implements LevelIterator {
   }
 
   close(): Promise<void> {
+    // biome-ignore lint/nursery/noMisusedPromises: `finally` waits for the promise of its callback
     this.#closed ??= this.requireNoSkips().finally(() => this.#inner.close());
     return this.#closed;
   }
