@@ -33,10 +33,11 @@ export type Validator<T> = StandardSchemaV1<unknown, T> | ((value: unknown) => T
 
 /**
  * A `Validator`, but no type guard such as `(value) => typeof value === "number"`. A type guard returns whether the value is
- * valid, and that result would replace the value. The compiler infers `Guarded` only from a type guard.
+ * valid, and that result would replace the value. The compiler infers `Guarded` only from a type guard, and as `true`
+ * from a valid function that returns the value if it is a boolean, and otherwise throws.
  */
 export type NoTypeGuard<T, Guarded> = (Validator<T> | ((value: unknown) => value is Guarded)) &
-  ([Guarded] extends [never] ? unknown : "a type guard is no validator: return the value, or throw");
+  ([Guarded] extends [true] ? unknown : "a type guard is no validator: return the value, or throw");
 
 /** What an error says about the key of a value. */
 interface ValidatedKey {
