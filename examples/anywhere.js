@@ -19,7 +19,9 @@ async function showPresence() {
 
 async function watchConfiguration() {
   const config = await ConfigWatcher.open(client, "example/greeting", String);
-  for await (const { value = "nothing" } of config.updates()) console.log(`configured: ${value}`);
+  for await (const update of config.updates()) {
+    console.log(`configured: ${update.kind === "value" ? update.value : "nothing"}`);
+  }
 }
 
 async function work() {

@@ -51,7 +51,8 @@ if (!existsSync(join(dist, isFirst ? "index.mjs" : digestOfSources()))) {
 function digestOfSources() {
   const hash = createHash("sha256");
   for (const source of SOURCES) {
-    const entries = source === "src" ? readdirSync(join(root, source), { recursive: true }).sort() : [""];
+    const entries =
+      source === "src" ? readdirSync(join(root, source), { recursive: true, encoding: "utf8" }).sort() : [""];
     for (const entry of entries) {
       const file = join(root, source, entry);
       if (/\.\w+$/.test(file)) hash.update(`${entry}\n`).update(readFileSync(file));
@@ -158,7 +159,9 @@ function move(from, to) {
 async function bundle() {
   const rolldown = await import("rolldown");
   const bundled = async ({ output, ...options }, write = true) =>
-    (await rolldown.build({ ...options, cwd: root, write, output: { ...output, dir: fresh } })).output;
+    (await rolldown.build({ ...options, cwd: root, write, output: { ...output, dir: fresh } })).output.filter(
+      (file) => file.type === "chunk",
+    );
   const node = await bundled(forNode(commit()));
   const [client] = await Promise.all(CLIENTS.map((options) => bundled(options)));
   const [[start], [main]] = await Promise.all(UI.map((options) => bundled(options, false)));
@@ -166,15 +169,15 @@ async function bundle() {
   const write = (name, text) => writeFileSync(join(fresh, name), text);
   write("package.json", COMMONJS);
   // An application may import quorate while one of its libraries requires it. Both get the same classes.
-  for (const name of ["index", "testing"]) {
-    const names = node.find(({ fileName }) => fileName === `${name}.cjs`).exports.join(", ");
-    write(`${name}.mjs`, `import quorate from "./${name}.cjs";\nexport const { ${names} } = quorate;\n`);
+  for (const { fileName, exports } of node.filter(({ fileName }) => fileName.endsWith(".cjs"))) {
+    const code = `import quorate from "./${fileName}";\nexport const { ${exports.join(", ")} } = quorate;\n`;
+    write(fileName.replace(/cjs$/, "mjs"), code);
   }
   write("index.d.mts", 'export * from "./types/index.js";\n');
   write("testing.d.mts", 'export * from "./types/testing/index.js";\n');
   write("client.d.mts", 'export * from "./types/browser.js";\n');
   write("page.json", JSON.stringify(page(start.code, main.code)));
-  write("LICENSES.txt", licences([...node, ...client, main].flatMap(({ moduleIds = [] }) => moduleIds)));
+  write("LICENSES.txt", licences([...node, ...client, main].flatMap(({ moduleIds }) => moduleIds)));
   chmodSync(join(fresh, "cli/main.js"), 0o755);
 }
 
@@ -197,6 +200,7 @@ function licences(modules) {
   const texts = [...packages].sort().map((path) => {
     const { name, version, license } = require(join(path, "package.json"));
     const file = readdirSync(path).find((entry) => /^licen[cs]e/i.test(entry));
+    if (file === undefined) throw new Error(`${name} has no licence file`);
     return `${name} ${version} (${license})\n\n${readFileSync(join(path, file), "utf8").trim()}\n`;
   });
   return texts.join(`\n${"-".repeat(80)}\n\n`);

@@ -24,7 +24,9 @@ export function publishedPages() {
   const files = execFileSync("git", ["ls-files", "-z", "--", ...SKIPPED], { encoding: "utf8" })
     .split("\0")
     .slice(0, -1);
-  const [pages, stale] = [new Map(), []];
+  const pages = new Map();
+  /** @type {string[]} */
+  const stale = [];
   for (const file of files) {
     const before = readFileSync(file, "utf8");
     const after = PASSAGES.reduce((text, [passage, published]) => text.replaceAll(passage, published), before);

@@ -15,7 +15,7 @@ const ENTRIES = {
   "cjs/thread-worker.js": at("src/embed/thread-worker.ts"),
 };
 
-const [OLDEST_NODE] = /\d+/.exec(engines.node);
+const [OLDEST_NODE] = engines.node.match(/\d+/);
 /** Each entry point begins with this, so that an old Node.js reports its version, and not some function that it lacks. */
 const CHECK_OF_NODE = `if (parseInt(process.versions.node, 10) < ${OLDEST_NODE}) {
   throw new Error("quorate needs Node.js ${OLDEST_NODE} or newer, and this is " + process.version);

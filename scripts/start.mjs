@@ -2,4 +2,4 @@
 import "./build.mjs";
 
 process.argv.splice(2, 0, "cluster", "--config", "cluster.config.json");
-await import("../dist/cli/main.js");
+await import(new URL("../dist/cli/main.js", import.meta.url).href);

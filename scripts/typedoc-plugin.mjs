@@ -12,7 +12,10 @@ const isSubject = (page) => !page.endsWith("/README.md");
 /** The named pages first, then the other pages of the folder. */
 const ordered = (folder, first) => [...new Set([...first.map((name) => `${folder}/${name}.md`), ...pagesIn(folder)])];
 
-/** The navigation. A section's page lists its pages. */
+/**
+ * The navigation. A section's page lists its pages.
+ * @type {[title: string, folder: string, pages: string[]][]}
+ */
 const SECTIONS = [
   [
     "Guide",
@@ -60,7 +63,7 @@ export function load(app) {
   app.converter.on(
     td.Converter.EVENT_RESOLVE_BEGIN,
     ({ project }) => {
-      for (const module of project.children) topics.push(...groupByTopic(module));
+      for (const module of project.children ?? []) topics.push(...groupByTopic(module));
       linkComments(project);
       addPages(app, project, paths);
     },
@@ -68,8 +71,9 @@ export function load(app) {
   );
   // After TypeDoc has sorted: the guides come before the API, and topics keep the order of their entry point.
   app.converter.on(td.Converter.EVENT_END, ({ project }) => {
-    project.childrenIncludingDocuments = [...project.documents, ...project.children];
-    for (const { groups } of project.children) groups.sort((a, b) => topics.indexOf(a.title) - topics.indexOf(b.title));
+    const { documents = [], children = [] } = project;
+    project.childrenIncludingDocuments = [...documents, ...children];
+    for (const { groups } of children) groups?.sort((a, b) => topics.indexOf(a.title) - topics.indexOf(b.title));
   });
   app.on(td.Application.EVENT_VALIDATE_PROJECT, (project) => requireComments(app, project));
   // A page's URL follows its file, so that it survives a change of the title.
@@ -116,7 +120,9 @@ function addPages(app, project, paths) {
   for (const [title, folder, files] of SECTIONS) {
     const pages = files.map((file) => {
       const text = readFileSync(file, "utf8");
-      return { file, text, name: /^# (.+)$/m.exec(text)[1].replaceAll("`", "") };
+      const [, heading] = /^# (.+)$/m.exec(text) ?? [];
+      if (heading === undefined) throw new Error(`${file} has no title`);
+      return { file, text, name: heading.replaceAll("`", "") };
     });
     const list = pages.map(({ file, name }) => `- [${name}](./${file})`).join("\n");
     const section = add(project, folder, title, parse("README.md", `# ${title}\n\n${list}`));
@@ -130,6 +136,7 @@ function findExport(project, file, label) {
     const found = module.children.find(({ name, sources }) => label === `\`${name}\`` && sources[0].fileName === file);
     if (found) return `${module.name}!${found.name}`;
   }
+  return undefined;
 }
 
 /** Links each code span that names an export. The page has no such links itself, because the package has no sources. */

@@ -71,6 +71,7 @@ class Conflict extends Error {}
 async function deposit({ user, id, amount }) {
   const key = `receipts/${user}/${id}`;
   const readReceipt = async () => {
+    /** @type {{ amount: number, balance: number } | undefined} */
     const receipt = id ? await client.getJson(key) : undefined;
     if (receipt && receipt.amount !== amount) throw new Conflict(`${id} was used for another amount`);
     return receipt?.balance;
@@ -92,7 +93,7 @@ async function deposit({ user, id, amount }) {
   return (await readReceipt()) ?? withLock(client, `locks/users/${user}`, bookOnce, { ttl: 10, timeoutMs: 20_000 });
 }
 
-/** Returns the status code and the body. */
+/** @returns {Promise<[status: number, body: string | object]>} */
 async function respond(request) {
   const [, resource, name, amount = 1] = /^\/(\w+)(?:\/([\w-]+))?(?:\?amount=(\d{1,9}))?$/.exec(request.url) ?? [];
   switch (`${request.method} /${resource}${name === undefined ? "" : "/:name"}`) {
@@ -121,22 +122,24 @@ async function respond(request) {
   }
 }
 
-function statusOf(error) {
-  if (error instanceof Conflict) return 409;
-  return StoreError.is(error) ? 503 : 500;
+/** @returns {[status: number, body: object]} */
+function respondWithError(error) {
+  const body = { error: error.message, outcome: error.outcome };
+  if (error instanceof Conflict) return [409, body];
+  return [StoreError.is(error) ? 503 : 500, body];
 }
 
 const server = createServer(async (request, response) => {
-  const [status, body] = await respond(request).catch((error) => [
-    statusOf(error),
-    { error: error.message, outcome: error.outcome },
-  ]);
+  const [status, body] = await respond(request).catch(respondWithError);
   // A busy keep-alive connection would keep the server from closing.
   if (stop.signal.aborted) response.setHeader("connection", "close");
   if (typeof body === "string") response.writeHead(status, { "content-type": "text/plain; version=0.0.4" }).end(body);
   else response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
 });
-server.listen(Number(env.PORT ?? 8080), env.HOST, () => log("listening", { port: server.address().port }));
+server.listen(Number(env.PORT ?? 8080), env.HOST, () => {
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+  log("listening", { port });
+});
 void openFlags();
 void runCron();
 
