@@ -205,7 +205,11 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   commit(
     "lease-stays",
     "the empty lease is not revoked without a further write",
-    { in: "revokeEmptyLease", find: "clock.after(DELAY_MS, revoke)", replace: "clock.after(DELAY_MS, () => {})" },
+    {
+      in: "revokeEmptyLease",
+      find: "clock.after(DELAY_MS, () => void revoke())",
+      replace: "clock.after(DELAY_MS, () => {})",
+    },
     "or else within a second",
   ),
   outage(
