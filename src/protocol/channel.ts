@@ -41,7 +41,7 @@ export interface CallOptions {
   readonly asEtcd?: boolean | undefined;
   /** Set only by the member, for its own reads of lock queues. They do not wait in the budget of reads. */
   readonly isUrgent?: boolean | undefined;
-  /** Set by the client if a lock depends on the call. On the port to a thread, it does not compete with other reads. */
+  /** Set by the client if a lock depends on the call. Its result does not wait behind long results. */
   readonly isForLock?: boolean | undefined;
 }
 

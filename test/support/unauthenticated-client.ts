@@ -234,7 +234,7 @@ class Socket {
       frame.response(FROM_CLIENT.watchRequest, this.#call, body);
       // A malformed request may get no response.
       frame.plain(FROM_CLIENT.ping);
-    } else frame.call(this.#call, 2_000, false, undefined, body);
+    } else frame.call(this.#call, 2_000, 0, undefined, body);
     return new Promise((resolve) => {
       this.#onResponse = resolve;
       this.#connection.send(frame.finish());

@@ -32,6 +32,7 @@ export interface RepeatableRead {
 interface Queued extends ResultTransfer {
   readonly bytes: number;
   readonly cost: number;
+  readonly isRepeatable: boolean;
 }
 
 export class PagedResponses {
@@ -73,10 +74,11 @@ export class PagedResponses {
     return true;
   }
 
-  send(call: number, { header, result }: Response): void {
+  send(call: number, { header, result }: Response, isRepeatable: boolean): void {
     const { connection, account, respond } = this.#options;
     const queued: Queued = {
       result,
+      isRepeatable,
       bytes: bytesIn(result),
       cost: resultCost(result),
       sendPage: (list, page) => connection.send(pageFrame(call, list, page), () => page.free()),
@@ -105,8 +107,9 @@ export class PagedResponses {
     this.#window.drop(queued);
   }
 
-  /** The connection is about to close, so no more credit will arrive. */
+  /** The connection is about to close, so no more credit will arrive. The client repeats its reads elsewhere. */
   flush(): void {
+    for (const [call, { isRepeatable }] of [...this.#queued].reverse()) if (isRepeatable) this.cancel(call);
     this.#window.flush();
   }
 

@@ -62,3 +62,27 @@ test.each<Request>([
   for (const { key, value } of kvsOf(copy)) for (const each of [key, value]) each.fill(0);
   expect(textOf(result)).toEqual(expected);
 });
+
+test("the long result of a lock's read waits behind no other result", async () => {
+  const member = new Member();
+  for (let i = 0; i < KEYS; i++) member.apply({ kind: "put", key: bytes(`k${i}`), value: bytes("v") });
+  const clock = new NodeClock();
+  const channel = new InProcessChannel(
+    {
+      clock,
+      stopped: new Promise(() => {}),
+      dispatch: (request, _, __, caller) => caller.resolve({ header, result: member.ask(request) }),
+      retain: () => undefined,
+      handleNow: () => undefined,
+      watch: () => expect.fail("the test opens no watch"),
+    },
+    SYSTEM_USER,
+    new SharedWindow(clock),
+  );
+  const finished: boolean[] = [];
+  const read = (isForLock: boolean) =>
+    channel.call({ kind: "range", ...ALL }, { timeoutMs: 60_000, isForLock }).then(() => finished.push(isForLock));
+  await Promise.all([false, false, false, true].map(read));
+  channel.close();
+  expect(finished.indexOf(true)).toBeLessThan(2);
+});

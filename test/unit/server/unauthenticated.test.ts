@@ -231,7 +231,7 @@ async function errorsOfFrame(requests: readonly Request[]): Promise<string[]> {
     decodeFrame(frame, (message) => {
       if (message[0] === FROM_SERVER.error) codes.push(decodeError(message, RESPONSE_HEADER).code);
     });
-  for (const [i, request] of requests.entries()) calls.call(i, 30_000, false, undefined, encodeRequest(request));
+  for (const [i, request] of requests.entries()) calls.call(i, 30_000, 0, undefined, encodeRequest(request));
   connection.send(calls.finish());
   await expect.poll(() => codes.length, { timeout: 30_000 }).toBe(requests.length);
   return codes.sort();

@@ -181,7 +181,7 @@ describe("protocol violations", () => {
     ["an unknown message", [[77]]],
     ["an empty message", [[]]],
     ["a call that is cut short", [good.slice(0, 9)]],
-    ["an unknown flag of a call", [call(1, encodeRequest(put("a")), 4)]],
+    ["an unknown flag of a call", [call(1, encodeRequest(put("a")), 8)]],
     ["an operation's id that is cut short", [call(1, new Uint8Array(23), 2)]],
     ["an operation's id beyond 2^53", [call(1, new Uint8Array(30).fill(0xff), 2)]],
     ["a call number twice at a time", [call(1), call(1)]],

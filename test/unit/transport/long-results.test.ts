@@ -8,7 +8,7 @@ import type { Codec } from "../../../src/protocol/etcd/message.ts";
 import { CALLS } from "../../../src/protocol/etcd/messages.ts";
 import { decodeInSteps } from "../../../src/protocol/etcd/pages.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
-import { keyValuesOf, pagesIn, withKeyValues } from "../../../src/protocol/paged-results.ts";
+import { keyValuesOf, listsOf, pagesIn, withKeyValues } from "../../../src/protocol/paged-results.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../../src/protocol/responses.ts";
 import { StoredKeyValue } from "../../../src/protocol/stored-key-value.ts";
@@ -89,6 +89,20 @@ describe("over a WebSocket", () => {
     await rig.settle(long!);
   });
 
+  test("the long result of a lock's read waits behind no other result, and is decoded in slices", async () => {
+    const { rig, channel, pageBytes } = await open({
+      handle: async ({ kind }) => responseOf(kind === "txn" ? TXN : HUGE),
+    });
+    const others = [GET, GET].map((request) => channel.call(request, { timeoutMs }));
+    await rig.until(() => pageBytes() > 0);
+    const read: Request = { kind: "txn", compare: [], success: [GET], failure: [] } as Request;
+    const { result } = await rig.settle(channel.call(read, { timeoutMs, isForLock: true }));
+    expect(pageBytes()).toBeLessThan(3 * PAGE_WINDOW_BYTES);
+    expect(shown(result) === shown(TXN)).toBe(true);
+    expect(keyValuesOf(listsOf(result)[0]!)[0]).toBeInstanceOf(StoredKeyValue);
+    await rig.settle(Promise.all(others));
+  });
+
   test("reads that find the queue full start over in their order, and none is rejected", async () => {
     let reads = 0;
     const handle = async () => {
@@ -117,12 +131,27 @@ describe("over a WebSocket", () => {
     expect((await rig.settle(next!)).result).toHaveProperty("kvs.length", HUGE.kvs.length);
   });
 
-  test("a member that closes sends the rest of a write's result", async () => {
+  test.each([true, false])("a call that times out gets no more pages (its result has begun: %s)", async (hasBegun) => {
+    const { rig, channel, pageBytes } = await open();
+    const failing = failure(channel.call(GET, { timeoutMs: 1_000 }));
+    await rig.until(() => rig.held.length === 1);
+    // The client waits 200 ms longer than the member.
+    await rig.world.runFor(hasBegun ? 1_197 : 1_300);
+    rig.held[0]!.resolve(responseOf({ ...HUGE, kvs: Array(10).fill(HUGE.kvs).flat() }));
+    expect(await rig.settle(failing)).toMatchObject({ code: "TIMEOUT" });
+    await rig.world.runFor(1_000);
+    expect(pageBytes() > 0).toBe(hasBegun);
+    expect(pageBytes()).toBeLessThan(10 * PAGE_WINDOW_BYTES);
+  });
+
+  test("a member that closes sends the rest of a write's result, and drops those of reads", async () => {
     const { rig, call, pageBytes } = await open();
+    const failing = (await call(GET, [HUGE])).map(failure);
     const [responding] = await call(DELETE, [{ ...DELETED, prevKvs: HUGE.kvs } as Result]);
     await rig.until(() => pageBytes() > 0);
     void rig.listener.close();
     expect((await rig.settle(responding!)).result).toHaveProperty("prevKvs.length", HUGE.kvs.length);
+    expect(await rig.settle(failing[0]!)).toMatchObject({ code: "CONNECTION_LOST", outcome: "rejected" });
   });
 
   test.each([
