@@ -143,6 +143,7 @@ export interface Running {
 
 export interface Summary {
   readonly median: number;
+  readonly mean: number;
   /** (highest - lowest) / median. */
   readonly spread: number;
   readonly rounds: number;
@@ -160,7 +161,8 @@ export function summary(
   );
   if (own.length === 0) return undefined;
   const numbers = own.map(({ metrics }) => metrics[metric]!);
-  return { median: median(numbers), spread: spread(numbers), rounds: numbers.length };
+  const mean = numbers.reduce((sum, each) => sum + each, 0) / numbers.length;
+  return { median: median(numbers), mean, spread: spread(numbers), rounds: numbers.length };
 }
 
 /** quorate's result divided by another contender's, per round, so that both saw the same machine state. */

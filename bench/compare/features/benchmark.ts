@@ -163,7 +163,8 @@ interface Cell {
 }
 
 function cellsOf(samples: readonly Sample[], row: Row, name = nameOf(row)): Cell[] {
-  const ms = (side: string, metric = "cpuMs") => summary(samples, NAME, name, side, metric)?.median;
+  // V8 and Go collect garbage only in some rounds, and that may double a round. A median would count all of it or none.
+  const ms = (side: string, metric = "cpuMs") => summary(samples, NAME, name, side, metric)?.mean;
   const text = (side: string) => `${Math.round(ms(side)!)} ms (client ${Math.round(ms(side, "clientMs")!)})`;
   return COLUMNS.flatMap((column) => {
     const [ours, theirs] = [ms(column), ms(INTERFACES[column])];
