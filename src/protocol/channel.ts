@@ -43,6 +43,8 @@ export interface CallOptions {
   readonly isUrgent?: boolean | undefined;
   /** Set by the client if a lock depends on the call. Its result does not wait behind long results. */
   readonly isForLock?: boolean | undefined;
+  /** The caller keeps no bytes of the result. So its key-values may be views of a larger buffer, which saves their copies. */
+  readonly inPlace?: boolean | undefined;
 }
 
 export interface WatchStreamOptions {

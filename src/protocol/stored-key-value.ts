@@ -42,9 +42,13 @@ export class StoredKeyValue extends Printable implements KeyValue {
 
   /** The value parsed as JSON. Throws `SyntaxError` if it is not JSON in UTF-8. */
   json<T = unknown>(): T {
-    const text = decodeValidUtf8(this.value);
-    if (text === undefined) throw new SyntaxError("JSON must be encoded in UTF-8");
-    // Some editors write a byte order mark, which is not valid JSON.
-    return JSON.parse(text.charCodeAt(0) === 0xfeff ? text.slice(1) : text) as T;
+    return decodeJson(this.value) as T;
   }
+}
+
+export function decodeJson(value: Uint8Array): unknown {
+  const text = decodeValidUtf8(value);
+  if (text === undefined) throw new SyntaxError("JSON must be encoded in UTF-8");
+  // Some editors write a byte order mark, which is not valid JSON.
+  return JSON.parse(text.charCodeAt(0) === 0xfeff ? text.slice(1) : text);
 }

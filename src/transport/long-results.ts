@@ -15,7 +15,7 @@ const DECODED_AT_ONCE_BYTES: number = 64 << 10;
 /** Beyond these bytes of waiting responses, a further one is decoded at once. Otherwise they could pile up in memory. */
 export const UNDECODED_BYTES_MAX: number = 64 << 20;
 
-/** For gRPC, which has no pages. It decodes one response after the other. */
+/** Decodes one response after the other. Side by side, each would add a step to each iteration of the event loop. */
 export class SlicedDecoder {
   readonly #clock: Clock;
   #last: Promise<unknown> = Promise.resolve();
@@ -31,7 +31,7 @@ export class SlicedDecoder {
   }
 
   /** Call it in the same step as `accepts`, with the message's length. */
-  decode<R>(steps: Iterator<undefined, R, undefined>, bytes: number): Promise<R> {
+  decode<R>(steps: Iterator<undefined, R, undefined>, bytes: number = 0): Promise<R> {
     this.#waitingBytes += bytes;
     const decoding = this.#last.then(async () => {
       for (const slice = TimeSlice.of(this.#clock); ;) {
@@ -50,12 +50,12 @@ export class SlicedDecoder {
 export class ReceivedPages {
   readonly #lists = new Map<number, KeyValue[]>();
 
-  /** `list` is the index in `listsOf`. Throws `RangeError` for malformed bytes. */
-  add(list: number, keyValues: Uint8Array): void {
+  /** `list` is the index in `listsOf`. For `inPlace`, see `CallOptions`. Throws `RangeError` for malformed bytes. */
+  add(list: number, keyValues: Uint8Array, inPlace?: boolean): void {
     const kvs = this.#lists.get(list) ?? [];
     this.#lists.set(list, kvs);
-    const from = new MsgpackReader(keyValues, 0, "short key-values");
-    while (!from.isAtEnd) kvs.push(new StoredKeyValue(readKeyValue(from)));
+    const from = new MsgpackReader(inPlace ? new Uint8Array(keyValues) : keyValues, 0, "short key-values");
+    while (!from.isAtEnd) kvs.push(inPlace ? readKeyValue(from) : new StoredKeyValue(readKeyValue(from)));
   }
 
   /** Returns `rest` with all its key-values. */
@@ -66,13 +66,13 @@ export class ReceivedPages {
 }
 
 /** Decodes the pages of a result in this thread, and frees them. */
-export async function receiveInSlices(result: Result, slice: TimeSlice): Promise<ReceivedPages> {
+export function* receiveInSteps(result: Result, inPlace?: boolean): Generator<undefined, ReceivedPages, undefined> {
   const received = new ReceivedPages();
   for (const [list, each] of listsOf(result).entries()) {
     for (const page of pagesIn(each)) {
-      if (slice.isOver()) await slice.next();
-      received.add(list, page.keyValues);
+      received.add(list, page.keyValues, inPlace);
       page.free();
+      yield;
     }
   }
   return received;

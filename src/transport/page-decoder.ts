@@ -45,14 +45,14 @@ export class PageDecoder {
   }
 
   /** `maxBytes` limits all pages of the call together. It is undefined if the caller has given up. */
-  add(call: number, list: number, keyValues: Uint8Array, maxBytes: number | undefined): void {
+  add(call: number, list: number, keyValues: Uint8Array, maxBytes: number | undefined, inPlace?: boolean): void {
     const { length } = keyValues;
     // One result may arrive as fast as it can, also in a busy application. More of them would pile up in memory.
     const mayPass = maxBytes === undefined || this.isIdle || this.#current === call;
     if (maxBytes !== undefined) {
       const arriving = this.#arrivingOf(call);
       if ((arriving.bytes += length) > maxBytes) arriving.pages = undefined;
-      this.#decode(call, arriving, list, keyValues);
+      this.#decode(call, arriving, list, keyValues, inPlace);
     }
     if (mayPass) this.#credit(length);
     else this.after(() => this.#credit(length));
@@ -105,11 +105,11 @@ export class PageDecoder {
     return arriving;
   }
 
-  #decode(call: number, arriving: Arriving, list: number, keyValues: Uint8Array): void {
+  #decode(call: number, arriving: Arriving, list: number, keyValues: Uint8Array, inPlace?: boolean): void {
     this.after(() => {
       this.#current = call;
       try {
-        arriving.pages?.add(list, keyValues);
+        arriving.pages?.add(list, keyValues, inPlace);
       } catch (error) {
         arriving.pages = undefined;
         arriving.error = error;

@@ -5,7 +5,16 @@
  * @module-tag slow
  */
 import { expect, test } from "vitest";
-import { type Client, type GetOptions, type KeyValue, type LeaseId, op, type StoreError } from "../../src/index.ts";
+import {
+  type Client,
+  ConfigWatcher,
+  type GetOptions,
+  type KeyValue,
+  type LeaseId,
+  op,
+  type StoredKeyValue,
+  type StoreError,
+} from "../../src/index.ts";
 import { budget } from "../support/budget.ts";
 import { fastDirectory, temporaryDir } from "../support/directory.ts";
 import { openClient, openNode } from "../support/node.ts";
@@ -159,6 +168,39 @@ test.each([false, true])(
       }
       await Promise.all(Object.values(clients).map((client) => client.close()));
       await node.close();
+    }
+  },
+);
+
+test.each([false, true])(
+  "a ConfigWatcher reads pages in place, and `parse` gets bytes of its own (thread: %s)",
+  async (thread) => {
+    const node = await openNode({ thread });
+    const embedded = node.client();
+    const values = new Map(
+      Array.from({ length: KEYS }, (_, i) => [`${i}`, `é${i}`.repeat(i === 7 ? 15_000 : i % 200)]),
+    );
+    const puts = [...values].map(([name, value]) => op.put(`${PREFIX}config/${name}`, JSON.stringify(value)));
+    while (puts.length > 0)
+      await embedded
+        .txn()
+        .then(...puts.splice(0, 100))
+        .commit();
+    const parse = (kv: StoredKeyValue): unknown => {
+      const isOwn = kv.key.buffer.byteLength === kv.key.length && kv.value.buffer.byteLength === kv.value.length;
+      return isOwn ? kv.json() : "shared";
+    };
+    for (const client of [embedded, await openClient({ endpoints: [node.clientUrl!], timeoutMs })]) {
+      for (const [view, key] of [
+        [client, `${PREFIX}config/`],
+        [client.namespace(PREFIX), "config/"],
+      ] as const) {
+        for (const options of [ALL, { ...ALL, parse }]) {
+          await using config = await ConfigWatcher.open(view, key, String, options);
+          expect([...values].filter(([name, value]) => config.current.get(name) !== value)).toEqual([]);
+          expect(config.current.size).toBe(KEYS);
+        }
+      }
     }
   },
 );

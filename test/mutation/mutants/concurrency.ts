@@ -131,7 +131,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   config(
     "json-not-utf8",
     "bytes that are not UTF-8 are parsed as JSON",
-    { in: "StoredKeyValue.json", find: "decodeValidUtf8(this.value)", replace: "this.text()" },
+    { in: "decodeJson", find: "decodeValidUtf8(value)", replace: "decodeUtf8(value)" },
     "are not JSON",
   ),
   config(
