@@ -130,7 +130,7 @@ function addPages(app, project, paths) {
   }
 }
 
-/** For a link such as [`Mutex`](src/concurrency/mutex.ts), returns TypeDoc's reference to that export. */
+/** For a link such as [`Mutex`](src/concurrency/locks/mutex.ts), returns TypeDoc's reference to that export. */
 function findExport(project, file, label) {
   for (const module of project.children) {
     const found = module.children.find(({ name, sources }) => label === `\`${name}\`` && sources[0].fileName === file);

@@ -7,8 +7,9 @@ import type { MemberStats } from "../health/stats.ts";
 import { quoted } from "../platform/node/own-command.ts";
 import { isInPod } from "../platform/node/pod.ts";
 import { parseAddress } from "../transport/address.ts";
+import { requireRunning, withClient } from "./connection.ts";
 import { EXIT, fail, SilentExit, withRunnableCommands, withRunnableQuotes } from "./exit.ts";
-import { connectionFlags, type Globals, requireRunning, withClient } from "./globals.ts";
+import { connectionFlags, type Globals } from "./globals.ts";
 
 /** Long enough for two samples of each member. `top` computes rates per second from their difference. */
 const HISTORY_MS = 20_000;

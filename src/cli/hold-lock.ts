@@ -6,15 +6,16 @@ import { onceAborted } from "../base/abort.ts";
 import { decodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
-import { Election, observeElection } from "../concurrency/election.ts";
-import { acquireHolder } from "../concurrency/lock.ts";
-import { lockStatus } from "../concurrency/lock-status.ts";
-import { Mutex } from "../concurrency/mutex.ts";
+import { Election, observeElection } from "../concurrency/locks/election.ts";
+import { acquireHolder } from "../concurrency/locks/lock.ts";
+import { Mutex } from "../concurrency/locks/mutex.ts";
+import { lockStatus } from "../concurrency/locks/status.ts";
 import { Session } from "../concurrency/session.ts";
 import { READERS } from "../lock-queue/sharing.ts";
 import type { RangeRequest } from "../protocol/requests.ts";
+import { type CallLimits, print, requireReachable, withClient } from "./connection.ts";
 import { CommandError, EXIT, fail, SilentExit } from "./exit.ts";
-import { type CallLimits, type Globals, print, requireReachable, withClient } from "./globals.ts";
+import type { Globals } from "./globals.ts";
 
 const ELECTION_TTL = 60;
 /**

@@ -9,7 +9,7 @@ import type { MemberStats, Stats } from "../health/stats.ts";
 import type { Member, ResponseHeader } from "../protocol/key-value.ts";
 import { isLoopbackUrl } from "../transport/address.ts";
 import { displayUrlOf } from "../transport/member-addresses.ts";
-import type { CallLimits } from "./globals.ts";
+import type { CallLimits } from "./connection.ts";
 
 /**
  * "direct": the member has responded at its client URL. "relayed": it has responded to a peer. "denied": its client URL,

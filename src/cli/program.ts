@@ -1,10 +1,11 @@
 /** The table of CLI commands. It is not in `main.ts`, so that a test can read it without running a command. */
 
 import { type Argument, type Command, Help } from "commander";
+import { QuorateCommand } from "./command.ts";
 import { registerVersion, VERSION_TEXT } from "./commands/version.ts";
 import { variableOf } from "./environment.ts";
 import { fail } from "./exit.ts";
-import { addGlobalOptions, QuorateCommand } from "./globals.ts";
+import { addGlobalOptions } from "./globals.ts";
 import { formatOf } from "./output/formats.ts";
 import { hideSecrets } from "./process-title.ts";
 

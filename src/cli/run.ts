@@ -5,7 +5,7 @@ import { existsSync, readFileSync } from "node:fs";
 import { type Command, CommanderError } from "commander";
 import { isError } from "../base/errors.ts";
 import { EXIT, exitCodeOf, fail, memberReasonOf, reasonOf } from "./exit.ts";
-import { normalizeBooleanFlags } from "./globals.ts";
+import { normalizeBooleanFlags } from "./flags.ts";
 import { buildProgram } from "./program.ts";
 
 /** The root command, followed by the subcommands that `args` name, such as `member` and `add`. */
@@ -106,7 +106,7 @@ function exitWithNpm(): void {
 export async function main(args: readonly string[]): Promise<number> {
   // `quorate cluster` starts its members with --launched. They stop by themselves when the launcher exits.
   if (!args.includes("--launched")) exitWithNpm();
-  // A member must survive a broken pipe. Client commands exit instead (`withClient` in globals.ts).
+  // A member must survive a broken pipe. Client commands exit instead (`withClient` in connection.ts).
   for (const stream of [process.stdout, process.stderr]) {
     stream.on("error", (error: NodeJS.ErrnoException) => {
       if (error.code === "EPIPE") return;

@@ -3,7 +3,7 @@ import { check, object, type Schema } from "../base/validate.ts";
 import { WebClock } from "../platform/browser/clock.ts";
 import { webRandom } from "../platform/browser/random.ts";
 import { dialWebSocket } from "../transport/browser/websocket.ts";
-import { connectChannel } from "../transport/client-channel.ts";
+import { connectChannel } from "../transport/channel/client-channel.ts";
 import { endpointUrl } from "./addresses.ts";
 import { type Client, type ClientOptions, openClient } from "./client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions } from "./connection.ts";

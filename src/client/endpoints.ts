@@ -10,7 +10,7 @@ import { type Channel, CLOSED, type LeaderChange } from "../protocol/channel.ts"
 import { mustReauthenticate } from "../protocol/identity.ts";
 import { ruleOf } from "../protocol/request-table.ts";
 import type { Request } from "../protocol/requests.ts";
-import type { ClientChannel } from "../transport/client-channel.ts";
+import type { ClientChannel } from "../transport/channel/client-channel.ts";
 import { usableClientUrls } from "../transport/member-addresses.ts";
 import { endpointUrl } from "./addresses.ts";
 import type { ClientObserver } from "./events.ts";

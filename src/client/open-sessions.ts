@@ -39,7 +39,7 @@ export interface Job extends Endable {
 export class OpenSessions {
   /** If true, no new session may open, and no job may start. */
   isClosing = false;
-  /** The state that the locks of these sessions share (concurrency/holder.ts). */
+  /** The state that the locks of these sessions share (concurrency/locks/holder.ts). */
   readonly locks: { isOnEtcd: boolean; longPolls: number } = { isOnEtcd: false, longPolls: 0 };
   /** Called after `hasJobs` may have changed. */
   onJobs: (() => void) | undefined;

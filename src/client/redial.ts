@@ -5,7 +5,7 @@
 
 import { exponentialBackoff } from "../base/backoff.ts";
 import type { Clock, Timer } from "../platform/clock.ts";
-import type { ClientChannel } from "../transport/client-channel.ts";
+import type { ClientChannel } from "../transport/channel/client-channel.ts";
 
 /** If this many consecutive attempts fail or reach the same member, there is probably no other member. */
 export const MAX_SAME_MEMBER_DIALS = 7;

@@ -13,7 +13,7 @@ import { compare, op } from "../client/txn.ts";
 import { awaitCleanup } from "../lock-queue/waiter.ts";
 import { ClientCallContext, clientSchema, type WaitOptions, warnOfFailure } from "./call-context.ts";
 import { followKey } from "./follow-key.ts";
-import { LOCK_OPTIONS, type LockOptions, TTL } from "./lock.ts";
+import { LOCK_OPTIONS, type LockOptions, TTL } from "./locks/lock.ts";
 import { Session } from "./session.ts";
 
 /** One call of `set`. */

@@ -13,8 +13,10 @@ import { awaitCleanup } from "../lock-queue/waiter.ts";
 import { type Compare, TTL_MAX } from "../protocol/requests.ts";
 import { DEDICATED_IDS, dedicatedLease, RECORD_PREFIX } from "../protocol/ttl-puts.ts";
 import { ClientCallContext, clientSchema, type WaitOptions } from "./call-context.ts";
-import { acquireWithin, LOCK_FIELDS, type LockHandle, type LockOptions, throwAfterJob } from "./lock.ts";
-import { lockStatus } from "./lock-status.ts";
+import type { LockHandle } from "./locks/handle.ts";
+import { throwAfterJob } from "./locks/leadership.ts";
+import { acquireWithin, LOCK_FIELDS, type LockOptions } from "./locks/lock.ts";
+import { lockStatus } from "./locks/status.ts";
 import { closing } from "./session.ts";
 
 export interface InitializeOptions extends LockOptions {

@@ -5,7 +5,7 @@ import { type ConnectionOptions, credentialsOf } from "../client/connection.ts";
 import { type EtcdChannelOptions, openEtcdChannel } from "../client/etcd/channel.ts";
 import type { Clock } from "../platform/clock.ts";
 import { httpUrl } from "../protocol/urls.ts";
-import type { ClientChannel } from "../transport/client-channel.ts";
+import type { ClientChannel } from "../transport/channel/client-channel.ts";
 import { isNotHttp1 } from "../transport/node/dial.ts";
 import { get } from "../transport/node/http-get.ts";
 import { dialHttp2, type Http2DialOptions } from "../transport/node/http2-client.ts";

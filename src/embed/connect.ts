@@ -20,7 +20,7 @@ import { processName } from "../platform/node/process-name.ts";
 import { NodeRandom } from "../platform/node/random.ts";
 import { processLimits } from "../platform/node/resources.ts";
 import { parseAddress } from "../transport/address.ts";
-import { connectChannel } from "../transport/client-channel.ts";
+import { connectChannel } from "../transport/channel/client-channel.ts";
 import { isNotHttp1 } from "../transport/node/dial.ts";
 import type { Tls } from "../transport/node/tls.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";

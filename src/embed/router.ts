@@ -10,7 +10,7 @@ import { hmac, NodeRandom } from "../platform/node/random.ts";
 import { processLimits } from "../platform/node/resources.ts";
 import { reroute } from "../transport/node/reroute.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
-import { type PeerDial, peerClientDialer } from "../transport/peer-client.ts";
+import { type PeerDial, peerClientDialer } from "../transport/peer/peer-client.ts";
 import { processBudgets } from "./budgets.ts";
 import type { MemberOptions } from "./member.ts";
 import { readReplicaFile, replicaFileOf } from "./replica-file.ts";

@@ -1,6 +1,6 @@
 import { restorable } from "../backup/chain.ts";
 import { nameOf, urlOf } from "../backup/names.ts";
-import { freeBytes } from "../base/bytes.ts";
+import { detachBuffer } from "../base/bytes.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import type { MemberId } from "../base/ids.ts";
 import { printable } from "../base/printable.ts";
@@ -67,7 +67,7 @@ export async function saveSnapshot(client: Client, file: string, options: SaveOp
     for await (const bytes of stream) {
       yield bytes;
       written += bytes.length;
-      freeBytes(bytes);
+      detachBuffer(bytes);
       onProgress?.(written, Math.max(written, estimatedBytes));
     }
   };

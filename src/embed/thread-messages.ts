@@ -4,7 +4,7 @@ import type { AutopilotOptions } from "../autopilot/options.ts";
 import type { Logger } from "../platform/log.ts";
 import type { CloseOptions, ReplicaState } from "../replica/local-replica.ts";
 import type { Recovery, RecoveryRequest } from "../replica/status.ts";
-import type { FromListener, PlainError, ToListener } from "../transport/port-channel.ts";
+import type { FromListener, PlainError, ToListener } from "../transport/channel/port-messages.ts";
 import type { LocalMember, MemberOptions } from "./member.ts";
 import type { ResolvedOptions } from "./resolved-options.ts";
 

@@ -10,14 +10,14 @@ import { setImmediate, setTimeout } from "../platform/node/real-time.ts";
 import type { ReplicaState, Stage } from "../replica/local-replica.ts";
 import type { Recovery } from "../replica/status.ts";
 import type { Server } from "../server/server.ts";
+import { PortListener } from "../transport/channel/port-listener.ts";
 import {
   type FromListener,
   fromPlainError,
   type PlainError,
-  PortListener,
   type Send,
   toPlainError,
-} from "../transport/port-channel.ts";
+} from "../transport/channel/port-messages.ts";
 import {
   type Command,
   type FromWorker,

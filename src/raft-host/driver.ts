@@ -38,7 +38,7 @@ import type { PeerStatus, Raft } from "../raft/raft.ts";
 import type { Hold, PersistBatch, Ready, SoftState } from "../raft/ready.ts";
 import { canBatch, encodeEntry, GROUP_REQUESTS_MAX } from "../state-machine/entry-codec.ts";
 import type { Wal } from "../storage/wal.ts";
-import type { PeerMesh } from "../transport/peers.ts";
+import type { PeerMesh } from "../transport/peer/peers.ts";
 import { BatchDelay, CommitUpdateDelay } from "./adaptive-delay.ts";
 import type { Applier } from "./applier.ts";
 import { type Limp, LimpDetector } from "./limp-detector.ts";

@@ -8,7 +8,7 @@
  */
 import type { MemberId } from "../base/ids.ts";
 import type { PeerStatus, RaftStatus } from "../raft/raft.ts";
-import type { PeerTraffic } from "../transport/peers.ts";
+import type { PeerTraffic } from "../transport/peer/peers.ts";
 
 /** A sample is slow if a follower lacks a committed entry for this long. Both limits grow with a longer election timeout. */
 const FOLLOWER_SLOW_MS = 500;

@@ -3,7 +3,7 @@ import type { Entry } from "../raft/entry.ts";
 import type { SoftState } from "../raft/ready.ts";
 import type { Applied, StateMachine } from "../state-machine/state-machine.ts";
 import type { Connection } from "../transport/network.ts";
-import type { PeerTraffic } from "../transport/peers.ts";
+import type { PeerTraffic } from "../transport/peer/peers.ts";
 
 /** An observer of the Raft host: a component of the member that reacts to the log and to role changes. */
 export interface RaftHostObserver {

@@ -4,7 +4,7 @@
  * The last record describes the database itself (state-meta.ts). The last chunk has the length and the checksum of the
  * whole stream.
  */
-import { freeBytes, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
+import { detachBuffer, put32, readCounter, viewOf, writeCounter } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { shortLivedTuple } from "../base/tuple.ts";
 import type { Checksum } from "../platform/checksum.ts";
@@ -200,7 +200,7 @@ export async function* streamOf(
           sendRevision(...revision);
           yield* writer.take();
         }
-        if (key[0] === REVISION_SPACE) freeBytes(stored);
+        if (key[0] === REVISION_SPACE) detachBuffer(stored);
       }
       // The unpacker collects them for an inventory, which a stream does not need.
       unpacker.blocks.length = 0;

@@ -22,7 +22,7 @@ import type { Request } from "../protocol/requests.ts";
 import type { Bootstrap } from "../raft-host/options.ts";
 import type { ServerOptions } from "../server/options.ts";
 import { Server } from "../server/server.ts";
-import { connectChannel } from "../transport/client-channel.ts";
+import { connectChannel } from "../transport/channel/client-channel.ts";
 import { type CrashMode, type Host, type ProcessWorld, SimulatedWorld } from "./world.ts";
 
 /**

@@ -1,5 +1,5 @@
 /**
- * The network interface: moves frames between processes, over WebSockets (transport/node, transport/web), or in memory
+ * The network interface: moves frames between processes, over WebSockets (transport/node, transport/browser), or in memory
  * for the simulator. A connection delivers frames in order, or closes.
  */
 

@@ -5,7 +5,7 @@ import { decodeUtf8, encodeUtf8 } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import { formatId, type LeaseId } from "../base/ids.ts";
 import type { Client } from "../client/client.ts";
-import { type LockQueueEntry, lockStatus } from "../concurrency/lock-status.ts";
+import { type LockQueueEntry, lockStatus } from "../concurrency/locks/status.ts";
 import { READERS } from "../lock-queue/sharing.ts";
 import { ignorePermissionDenied, searchIntervalMs, searchLeases } from "./leased-prefixes.ts";
 import { useQueryParam } from "./location.ts";

@@ -7,9 +7,9 @@ import { Node } from "../../src/embed/node.ts";
 import type { NodeOptions } from "../../src/embed/options.ts";
 import { commandsFor } from "../../src/embed/replica-commands.ts";
 import { nodeWorld } from "../../src/platform/node/world.ts";
-import { UNAUTHENTICATED_DIAL_BYTES_MAX } from "../../src/transport/handshake.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
-import { peerClientDialer } from "../../src/transport/peer-client.ts";
+import { UNAUTHENTICATED_DIAL_BYTES_MAX } from "../../src/transport/peer/handshake.ts";
+import { peerClientDialer } from "../../src/transport/peer/peer-client.ts";
 
 const OWN = { listenPeerUrl: "ws://127.0.0.1:0", secret: "the cluster secret" };
 const TOO_MANY_BYTES = "too many bytes received before authentication";

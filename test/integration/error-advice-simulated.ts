@@ -15,8 +15,8 @@ import type { ServerOptions } from "../../src/server/options.ts";
 import { Server } from "../../src/server/server.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../src/testing/index.ts";
 import type { ProcessWorld } from "../../src/testing/world.ts";
-import { connectChannel } from "../../src/transport/client-channel.ts";
-import { FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
+import { connectChannel } from "../../src/transport/channel/client-channel.ts";
+import { FROM_SERVER, FrameWriter } from "../../src/transport/channel/client-wire.ts";
 import { services } from "../support/queue-services.ts";
 import { simulatedClient } from "../support/simulated-client.ts";
 

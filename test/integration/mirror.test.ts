@@ -21,7 +21,7 @@ import { silent } from "../../src/platform/log.ts";
 import { NodeClock } from "../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../src/platform/node/random.ts";
 import { hasTtlPut, ttlPutsOf } from "../../src/protocol/ttl-puts.ts";
-import { connectChannel } from "../../src/transport/client-channel.ts";
+import { connectChannel } from "../../src/transport/channel/client-channel.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { budget } from "../support/budget.ts";
 import { openNode } from "../support/node.ts";

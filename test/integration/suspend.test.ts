@@ -6,7 +6,7 @@ import { acquireLock, Session } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { ClientClock } from "../../src/platform/node/client-clock.ts";
 import { NodeRandom } from "../../src/platform/node/random.ts";
-import { connectChannel } from "../../src/transport/client-channel.ts";
+import { connectChannel } from "../../src/transport/channel/client-channel.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { openNode } from "../support/node.ts";
 

@@ -17,7 +17,7 @@ import type { Command, Envelope } from "../../src/state-machine/command.ts";
 import { decodeEntry, encodeEnvelope, prepareEnvelope } from "../../src/state-machine/entry-codec.ts";
 import type { Applied, StateMachine } from "../../src/state-machine/state-machine.ts";
 import { VirtualClock } from "../../src/testing/virtual-clock.ts";
-import type { ClientChannel } from "../../src/transport/client-channel.ts";
+import type { ClientChannel } from "../../src/transport/channel/client-channel.ts";
 import { bytes, envelopeOf, MemoryState, openMachine, text } from "../support/state.ts";
 import { type Entry, Logs } from "./log.ts";
 import { type Live, Part, print, whenKnown } from "./parts.ts";

@@ -21,21 +21,21 @@ const CONSTANTS: Record<string, readonly [name: string, file: string]> = {
   "results of a writing transaction": ["TXN_RESULT_BYTES", "state-machine/state-machine.ts"],
   "keys and values in a response": ["RESPONSE_BYTES_MAX", "kv/result-limit.ts"],
   "TTL of a lease": ["TTL_MAX", "protocol/requests.ts"],
-  "names in one lock": ["NAMES_MAX", "concurrency/lock-names.ts"],
-  "shards in a list of `withShards`": ["SHARDS_MAX", "concurrency/shard-list.ts"],
-  "names of these shards": ["SHARD_LIST_BYTES_MAX", "concurrency/shard-list.ts"],
+  "names in one lock": ["NAMES_MAX", "concurrency/locks/names.ts"],
+  "shards in a list of `withShards`": ["SHARDS_MAX", "concurrency/shards/list.ts"],
+  "names of these shards": ["SHARD_LIST_BYTES_MAX", "concurrency/shards/list.ts"],
   "data of a job": ["DATA_BYTES_MAX", "concurrency/queue/queue.ts"],
   "bytes in the id or the group of a job": ["NAME_BYTES_MAX", "concurrency/queue/queue.ts"],
   "workers that a job loses in a row": ["LOSSES_MAX", "concurrency/queue/requeue.ts"],
-  "yields of a lock with several names": ["YIELDS_MAX", "concurrency/own-lease.ts"],
+  "yields of a lock with several names": ["YIELDS_MAX", "concurrency/locks/own-lease.ts"],
   "runs of an `stm`": ["MAX_ATTEMPTS", "concurrency/stm.ts"],
   "bytes in the name of a user or role": ["NAME_BYTES_MAX", "server/services/auth.ts"],
   "bytes in a password": ["MAX_PASSWORD_BYTES", "platform/passwords.ts"],
   "roles of a user": ["LIST_MAX", "server/services/auth.ts"],
-  "an auth token over WebSocket": ["LOGIN_BYTES_MAX", "transport/client-wire.ts"],
+  "an auth token over WebSocket": ["LOGIN_BYTES_MAX", "transport/channel/client-wire.ts"],
   "headers of an HTTP/2 request": ["HEADER_BYTES_MAX", "transport/http2/connection.ts"],
   "responses that wait on one WebSocket connection": ["REJECT_BACKLOG_BYTES", "server/listeners/websocket.ts"],
-  "watchers of one watch stream": ["WATCHERS_MAX", "transport/watch-flow.ts"],
+  "watchers of one watch stream": ["WATCHERS_MAX", "transport/channel/watch-flow.ts"],
   "writes in flight": ["maxPendingProposals", "raft-host/options.ts"],
   "committed writes that wait to be applied": ["APPLY_BACKLOG_MAX", "raft-host/raft-host.ts"],
   "time that such a write waits": ["APPLY_LAG_MS_MAX", "protocol/readiness.ts"],
@@ -123,7 +123,7 @@ test("each constant and each budget has one row", () => {
 test("the bandwidth carries what may be ahead of a heartbeat within an election timeout", () => {
   const { maxRequestBytes, electionTimeoutMs } = DEFAULTS;
   const megabits = (bytes: number): number => Math.ceil((bytes * 8) / 1e6 / (electionTimeoutMs / 1_000));
-  const queuedBytes = constantOf("BULK_BYTES_MAX", "src/transport/peers.ts");
+  const queuedBytes = constantOf("BULK_BYTES_MAX", "src/transport/peer/peers.ts");
   expect(PAGE).toContain(`at least ${megabits(maxRequestBytes)} Mbit/s`);
   expect(PAGE).toContain(`can queue ${queuedBytes / 2 ** 20} MiB`);
   expect(PAGE).toContain(`about ${megabits(queuedBytes + maxRequestBytes)} Mbit/s`);

@@ -13,7 +13,7 @@ import type { Response, Result } from "../../src/protocol/responses.ts";
 import { ClientListener, type ClientListenerOptions } from "../../src/server/listeners/websocket.ts";
 import type { Service } from "../../src/server/service.ts";
 import { SimulatedWorld } from "../../src/testing/world.ts";
-import { type ChannelOptions, type ClientChannel, connectChannel } from "../../src/transport/client-channel.ts";
+import { type ChannelOptions, type ClientChannel, connectChannel } from "../../src/transport/channel/client-channel.ts";
 import { decodeFrame } from "../../src/transport/frame.ts";
 import type { Connection } from "../../src/transport/network.ts";
 import { failure } from "./failure.ts";

@@ -7,7 +7,8 @@ import { expect } from "vitest";
 import { StoreError } from "../../src/base/errors.ts";
 import type { Client } from "../../src/client/client.ts";
 import { op } from "../../src/client/txn.ts";
-import { type LockHandle, withLock } from "../../src/concurrency/lock.ts";
+import type { LockHandle } from "../../src/concurrency/locks/handle.ts";
+import { withLock } from "../../src/concurrency/locks/lock.ts";
 import { sleep } from "../../src/platform/clock.ts";
 
 const TTL = 2;

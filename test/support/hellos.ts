@@ -1,7 +1,7 @@
 import { decodeHello, type Hello } from "../../src/raft-host/bootstrap/hello.ts";
 import type { SimulatedWorld } from "../../src/testing/world.ts";
-import { isHandshakeFrame } from "../../src/transport/handshake.ts";
 import type { Connection } from "../../src/transport/network.ts";
+import { isHandshakeFrame } from "../../src/transport/peer/handshake.ts";
 
 /** Where the hello begins, for the kinds "welcome" and "hello" of a handshake's frames. */
 const HELLO_AT: Readonly<Record<number, number>> = { 4: 39, 5: 7 };

@@ -6,7 +6,7 @@ import { silent } from "../../src/platform/log.ts";
 import type { Credentials } from "../../src/protocol/identity.ts";
 import { MAX_FRAME_BYTES, simulatedClient as plainClient } from "../../src/testing/cluster.ts";
 import type { ProcessWorld, SimulatedWorld } from "../../src/testing/world.ts";
-import { connectChannel } from "../../src/transport/client-channel.ts";
+import { connectChannel } from "../../src/transport/channel/client-channel.ts";
 import type { Connection } from "../../src/transport/network.ts";
 import { simulatedCaller } from "./grpc-caller.ts";
 

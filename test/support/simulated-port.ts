@@ -1,7 +1,9 @@
 import { Outbox } from "../../src/embed/thread-messages.ts";
 import type { Server } from "../../src/server/server.ts";
-import { type FromListener, PortChannels, PortListener, type ToListener } from "../../src/transport/port-channel.ts";
-import { SHARED_WINDOW_BYTES } from "../../src/transport/shared-window.ts";
+import { PortChannels } from "../../src/transport/channel/port-channel.ts";
+import { PortListener } from "../../src/transport/channel/port-listener.ts";
+import type { FromListener, ToListener } from "../../src/transport/channel/port-messages.ts";
+import { SHARED_WINDOW_BYTES } from "../../src/transport/channel/shared-window.ts";
 
 /** The port to a member's thread, on the member's virtual time. It clones and transfers as a real port does. */
 export class SimulatedPort {

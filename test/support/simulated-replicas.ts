@@ -20,7 +20,7 @@ import {
   throughStages,
 } from "../../src/replica/local-replica.ts";
 import type { CrashMode, SimulatedWorld } from "../../src/testing/world.ts";
-import { peerClientDialer } from "../../src/transport/peer-client.ts";
+import { peerClientDialer } from "../../src/transport/peer/peer-client.ts";
 
 export interface SimulatedReplica {
   readonly autopilot: LocalReplica & Pick<Lifecycle, "member" | "kill">;

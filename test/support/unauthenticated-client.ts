@@ -18,7 +18,7 @@ import { streamHandlers } from "../../src/server/etcd/streams.ts";
 import { unaryHandlers } from "../../src/server/etcd/unary.ts";
 import { watchHandler } from "../../src/server/etcd/watch.ts";
 import type { Service } from "../../src/server/service.ts";
-import { FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FROM_SERVER, FrameWriter } from "../../src/transport/channel/client-wire.ts";
 import { decodeFrame } from "../../src/transport/frame.ts";
 import type { Connection } from "../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";

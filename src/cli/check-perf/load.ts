@@ -5,8 +5,9 @@ import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Client } from "../../client/client.ts";
 import { connect } from "../../embed/connect.ts";
 import { quoted } from "../../platform/node/own-command.ts";
+import { connectionOf, withClient } from "../connection.ts";
 import { fail, textOf } from "../exit.ts";
-import { connectionOf, type Globals, withClient } from "../globals.ts";
+import type { Globals } from "../globals.ts";
 import { ProgressBar } from "../output/progress.ts";
 import { Latencies, type Load, RateLimiter, verdict } from "./profiles.ts";
 

@@ -6,7 +6,8 @@ import { InvalidArgumentError } from "commander";
 import type { MemberTls } from "../../embed/tls.ts";
 import { UI_MODES, type UiMode } from "../../protocol/request-table.ts";
 import { AUTO_COMPACTION_MODES, type AutoCompactionMode } from "../../server/background/compactor.ts";
-import { commaList, parseDuration, type QuorateCommand, wholeNumber } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { commaList, parseDuration, wholeNumber } from "../flags.ts";
 
 export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
 export type LogLevel = (typeof LOG_LEVELS)[number];

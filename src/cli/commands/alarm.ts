@@ -1,5 +1,7 @@
 /** `quorate alarm`: lists and disarms alarms. The output matches etcdctl's. */
-import { print, type QuorateCommand, requestAndPrint, withClient } from "../globals.ts";
+
+import type { QuorateCommand } from "../command.ts";
+import { print, requestAndPrint, withClient } from "../connection.ts";
 
 export function registerAlarm(program: QuorateCommand): void {
   const alarm = program.subcommand("alarm", "list or disarm the cluster's alarms").examples("$ quorate alarm list");

@@ -3,8 +3,8 @@
 import { StoreError } from "../../base/errors.ts";
 import type { ReplicaCommands } from "../../embed/replica-commands.ts";
 import type { ClientTls } from "../../embed/tls.ts";
+import type { QuorateCommand } from "../command.ts";
 import { fail } from "../exit.ts";
-import type { QuorateCommand } from "../globals.ts";
 
 /** The replica at a peer address, with the credentials of the command line. */
 export async function replicaAt(

@@ -1,6 +1,7 @@
 /** `quorate certs`: generates TLS certificates for a cluster. */
 import { InvalidArgumentError } from "commander";
-import { commaList, type QuorateCommand, wholeNumber } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { commaList, wholeNumber } from "../flags.ts";
 
 const NAME = /^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$|^[0-9A-Fa-f:.]+$/;
 

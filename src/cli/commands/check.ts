@@ -1,8 +1,9 @@
 /** `quorate check`: a performance test of a running cluster. */
 import { Option } from "commander";
 import { LOADS, type Load } from "../check-perf/profiles.ts";
+import type { QuorateCommand } from "../command.ts";
 import { fail, SilentExit } from "../exit.ts";
-import { parseDuration, type QuorateCommand } from "../globals.ts";
+import { parseDuration } from "../flags.ts";
 
 interface PerfOptions {
   readonly load: string;

@@ -2,7 +2,8 @@
 
 import type { Command } from "commander";
 import { addSettings, settingsOf } from "../cluster/settings.ts";
-import { type QuorateCommand, wholeNumber } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { wholeNumber } from "../flags.ts";
 
 export function registerCluster(program: QuorateCommand): void {
   const command = program

@@ -1,5 +1,7 @@
 /** `quorate compaction`: compacts the key history below a revision. */
-import { type QuorateCommand, requestAndPrint, wholeNumber } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { requestAndPrint } from "../connection.ts";
+import { wholeNumber } from "../flags.ts";
 
 export function registerCompaction(program: QuorateCommand): void {
   program

@@ -1,6 +1,8 @@
 /** `quorate del`: deletes a key or a range. */
+
+import type { QuorateCommand } from "../command.ts";
+import { requestAndPrint } from "../connection.ts";
 import { fail } from "../exit.ts";
-import { type QuorateCommand, requestAndPrint } from "../globals.ts";
 import { addDelFlags, type DelFlags } from "../kv/flags.ts";
 import { delRequest } from "../kv/operations.ts";
 

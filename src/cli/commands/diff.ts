@@ -1,6 +1,8 @@
 /** `quorate diff`: compares the keys of two clusters. */
+
+import type { QuorateCommand } from "../command.ts";
 import { EXIT, SilentExit } from "../exit.ts";
-import { parseDuration, type QuorateCommand } from "../globals.ts";
+import { parseDuration } from "../flags.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
 
 interface DiffOptions extends TwoClusters {

@@ -1,6 +1,7 @@
 /** `quorate elect`: campaigns in a leader election, or observes one. */
+
+import type { QuorateCommand } from "../command.ts";
 import { fail } from "../exit.ts";
-import type { QuorateCommand } from "../globals.ts";
 
 export function registerElect(program: QuorateCommand): void {
   program

@@ -4,16 +4,11 @@ import type { Client, HashKvResponse, StatusResponse } from "../../client/client
 import { USER_EMPTY } from "../../protocol/identity.ts";
 import { APPLY_LAG_MS_MAX } from "../../protocol/readiness.ts";
 import type { Alarm } from "../../protocol/responses.ts";
+import type { QuorateCommand } from "../command.ts";
+import { type CallLimits, requireRunning, warnIfNoQuorum, withClient } from "../connection.ts";
 import { EXIT, fail, reasonOf, SilentExit, textOf } from "../exit.ts";
-import {
-  type CallLimits,
-  type Globals,
-  type QuorateCommand,
-  requireRunning,
-  warnIfNoQuorum,
-  wholeNumber,
-  withClient,
-} from "../globals.ts";
+import { wholeNumber } from "../flags.ts";
+import type { Globals } from "../globals.ts";
 import { type MemberProbe, probeMembers } from "../member-probes.ts";
 import type { EndpointHealth, EndpointResponse } from "../output/responses.ts";
 

@@ -1,6 +1,8 @@
 /** `quorate get`: reads a key or a range. */
+
+import type { QuorateCommand } from "../command.ts";
+import { print, withClient } from "../connection.ts";
 import { fail } from "../exit.ts";
-import { print, type QuorateCommand, withClient } from "../globals.ts";
 import { addGetFlags, type GetFlags } from "../kv/flags.ts";
 import { getRequest, readRange } from "../kv/operations.ts";
 

@@ -1,5 +1,6 @@
 /** `quorate doctor` and `quorate top`: health checks of a cluster, and live stats of its members. */
-import { type QuorateCommand, wholeNumber } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { wholeNumber } from "../flags.ts";
 
 export function registerDoctor(program: QuorateCommand): void {
   program

@@ -1,7 +1,10 @@
 /** `quorate lease`: grants, renews, inspects and revokes leases. */
 import { formatId, type LeaseId } from "../../base/ids.ts";
+import type { QuorateCommand } from "../command.ts";
+import { print, requestAndPrint, withClient } from "../connection.ts";
 import { EXIT, fail, SilentExit } from "../exit.ts";
-import { type Globals, print, type QuorateCommand, requestAndPrint, wholeNumber, withClient } from "../globals.ts";
+import { wholeNumber } from "../flags.ts";
+import type { Globals } from "../globals.ts";
 import { parseLease } from "../kv/operations.ts";
 
 const ID = "hexadecimal, as `lease grant` prints it";

@@ -1,6 +1,8 @@
 /** `quorate lock`: holds a distributed lock until Ctrl-C, or while a command runs. */
+
+import type { QuorateCommand } from "../command.ts";
 import { fail } from "../exit.ts";
-import { afterDashes, type QuorateCommand, wholeNumber } from "../globals.ts";
+import { afterDashes, wholeNumber } from "../flags.ts";
 import type { LockFlags } from "../hold-lock.ts";
 
 const append = (name: string, names: readonly string[] = []): readonly string[] => [...names, name];

@@ -4,8 +4,11 @@ import { type MemberId, memberId, parseId } from "../../base/ids.ts";
 import { quoted } from "../../platform/node/own-command.ts";
 import type { Member } from "../../protocol/key-value.ts";
 import { formatAddress, isLoopback, isSameAddress, parseAddress } from "../../transport/address.ts";
+import type { QuorateCommand } from "../command.ts";
+import { print, requestAndPrint, withClient } from "../connection.ts";
 import { fail, withRunnableCommands, withRunnableQuotes } from "../exit.ts";
-import { commaList, type Globals, print, type QuorateCommand, requestAndPrint, withClient } from "../globals.ts";
+import { commaList } from "../flags.ts";
+import type { Globals } from "../globals.ts";
 
 export function parseMemberId(text: string): MemberId {
   const id = parseId(text);

@@ -1,8 +1,8 @@
 /** `quorate mirror`: copies a cluster to another one, and then replicates each change until Ctrl-C. */
 import { Option } from "commander";
 import { decodeUtf8 } from "../../base/bytes.ts";
+import type { QuorateCommand } from "../command.ts";
 import { EXIT, fail, SilentExit, textOf } from "../exit.ts";
-import type { QuorateCommand } from "../globals.ts";
 import type { MirrorOptions, SyncCounts } from "../mirror/mirror.ts";
 import { addClusterFlags, type TwoClusters, withClusters } from "../mirror/two-clusters.ts";
 

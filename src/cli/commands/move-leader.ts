@@ -1,7 +1,8 @@
 /** `quorate move-leader`: transfers leadership to another member. */
 import { formatId, type MemberId } from "../../base/ids.ts";
+import type { QuorateCommand } from "../command.ts";
+import { withClient } from "../connection.ts";
 import { fail } from "../exit.ts";
-import { type QuorateCommand, withClient } from "../globals.ts";
 import { ID, parseMemberId } from "./member.ts";
 
 export function registerMoveLeader(program: QuorateCommand): void {

@@ -1,8 +1,11 @@
 /** `quorate put`: writes one key. */
+
+import type { QuorateCommand } from "../command.ts";
+import { requestAndPrint } from "../connection.ts";
 import { fail } from "../exit.ts";
-import { type QuorateCommand, readStdin, requestAndPrint } from "../globals.ts";
 import { addPutFlags, type PutFlags } from "../kv/flags.ts";
 import { putOf } from "../kv/operations.ts";
+import { readStdin } from "../prompts.ts";
 
 export function registerPut(program: QuorateCommand): void {
   const command = program

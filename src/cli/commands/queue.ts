@@ -3,8 +3,11 @@ import { Option } from "commander";
 import { escapeControls } from "../../base/printable.ts";
 import type { ClearOptions, JobState, StoredJob } from "../../concurrency/queue/job.ts";
 import type { Queue } from "../../concurrency/queue/queue.ts";
+import type { QuorateCommand } from "../command.ts";
+import { type CallLimits, withClient } from "../connection.ts";
 import { fail } from "../exit.ts";
-import { type CallLimits, type Globals, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
+import { wholeNumber } from "../flags.ts";
+import type { Globals } from "../globals.ts";
 
 const NAME = "the name of the queue, with the prefix of its namespace";
 const STATES: readonly JobState[] = ["ready", "delayed", "held", "running", "failed"];

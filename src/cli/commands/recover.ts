@@ -4,8 +4,10 @@ import { restartAdvice } from "../../base/restart-advice.ts";
 import { isInPod } from "../../platform/node/pod.ts";
 import { explainStop } from "../../replica/recovery/interruptions.ts";
 import type { Recovery, RecoveryRequest } from "../../replica/status.ts";
+import type { QuorateCommand } from "../command.ts";
 import { EXIT, fail } from "../exit.ts";
-import { type Globals, parseDuration, type QuorateCommand } from "../globals.ts";
+import { parseDuration } from "../flags.ts";
+import type { Globals } from "../globals.ts";
 import { onShutdownSignal } from "../signals.ts";
 import { replicaAt } from "./bootstrap.ts";
 

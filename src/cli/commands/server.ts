@@ -5,17 +5,12 @@ import type { AutopilotOptions } from "../../autopilot/options.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import type { NodeOptions } from "../../embed/options.ts";
 import { addSettings, settingsOf } from "../cluster/settings.ts";
+import type { QuorateCommand } from "../command.ts";
+import { connectionOf } from "../connection.ts";
 import { checkEtcdEnv, translateEtcdEnv, variableOf } from "../environment.ts";
 import { fail } from "../exit.ts";
-import {
-  commaList,
-  connectionOf,
-  globalsOf,
-  parseDuration,
-  parseMemberList,
-  type QuorateCommand,
-  wholeNumber,
-} from "../globals.ts";
+import { commaList, parseDuration, parseMemberList, wholeNumber } from "../flags.ts";
+import { globalsOf } from "../globals.ts";
 
 type Peers = NonNullable<NodeOptions["peers"]>;
 

@@ -6,8 +6,11 @@ import type { Command } from "commander";
 import { quoted } from "../../platform/node/own-command.ts";
 import type { StaticMember } from "../../raft-host/options.ts";
 import type { ResolvedCluster } from "../cluster/config.ts";
+import type { QuorateCommand } from "../command.ts";
+import { withClient } from "../connection.ts";
 import { CommandError, fail, reasonOf, withRunnableCommands } from "../exit.ts";
-import { globalsOf, parseMemberList, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
+import { parseMemberList, wholeNumber } from "../flags.ts";
+import { globalsOf } from "../globals.ts";
 
 interface RestoreFlags {
   readonly dataDir?: string;

@@ -1,8 +1,9 @@
 /** `quorate status`: a short, human-readable table of the members and their roles. */
 import { autopilotOf } from "../../health/autopilot.ts";
 import { displayUrlOf } from "../../transport/member-addresses.ts";
+import type { QuorateCommand } from "../command.ts";
+import { requireRunning, warnIfNoQuorum, withClient } from "../connection.ts";
 import { EXIT, fail, SilentExit } from "../exit.ts";
-import { type QuorateCommand, requireRunning, warnIfNoQuorum, withClient } from "../globals.ts";
 import { type MemberProbe, probeMembers } from "../member-probes.ts";
 import { autopilotText, backupText } from "../output/autopilot-text.ts";
 

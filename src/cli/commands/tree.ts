@@ -1,6 +1,8 @@
 /** `quorate tree`: prints the keys as a tree of folders, with the number of keys in each. */
 import type { Client } from "../../client/client.ts";
-import { type CallLimits, type QuorateCommand, wholeNumber, withClient } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { type CallLimits, withClient } from "../connection.ts";
+import { wholeNumber } from "../flags.ts";
 import type { TreeNode } from "../output/responses.ts";
 
 interface TreeOptions {

@@ -1,5 +1,6 @@
 /** `quorate txn`: reads compares and two lists of operations from stdin, and runs one of the lists. */
-import { type QuorateCommand, requestAndPrint } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { requestAndPrint } from "../connection.ts";
 
 export function registerTxn(program: QuorateCommand): void {
   program

@@ -1,7 +1,9 @@
 /** `quorate ui`: serves the web UI through a local proxy, so that the browser needs no certificate. */
 import { onceAborted } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
-import { connectionOf, type QuorateCommand, requireRunning, wholeNumber, withClient } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { connectionOf, requireRunning, withClient } from "../connection.ts";
+import { wholeNumber } from "../flags.ts";
 
 export function registerUi(program: QuorateCommand): void {
   program

@@ -8,10 +8,12 @@ import { selection } from "../../client/kv.ts";
 import { textOf } from "../../platform/node/files.ts";
 import { type PermissionType, ROOT } from "../../protocol/permission.ts";
 import type { AuthRequest } from "../../protocol/requests.ts";
+import type { QuorateCommand } from "../command.ts";
+import { print, requestAndPrint, withClient } from "../connection.ts";
 import { fail } from "../exit.ts";
-import { print, promptHidden, type QuorateCommand, readStdin, requestAndPrint, withClient } from "../globals.ts";
 import type { DelFlags } from "../kv/flags.ts";
 import { rangeSelection } from "../kv/operations.ts";
+import { promptHidden, readStdin } from "../prompts.ts";
 
 type RangeFlags = Pick<DelFlags, "prefix" | "fromKey">;
 

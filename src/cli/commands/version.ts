@@ -1,6 +1,6 @@
 /** `quorate version`. */
 import { VERSION } from "../../base/version.ts";
-import type { QuorateCommand } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
 
 export const VERSION_TEXT: string = `quorate version: ${VERSION}\nAPI version: 3.6`;
 

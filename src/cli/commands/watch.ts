@@ -1,6 +1,7 @@
 /** `quorate watch`: prints watch events, and can run a command for them. */
+
+import type { QuorateCommand } from "../command.ts";
 import { fail } from "../exit.ts";
-import type { QuorateCommand } from "../globals.ts";
 import { addWatchFlags, type WatchFlags } from "../kv/flags.ts";
 
 export function registerWatch(program: QuorateCommand): void {

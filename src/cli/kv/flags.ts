@@ -2,7 +2,7 @@
  * The flags of `get`, `put`, `del` and `watch`. They also apply to the input lines of `txn` and interactive `watch`.
  */
 import { Command } from "commander";
-import { normalizeBooleanFlags, wholeNumber } from "../globals.ts";
+import { normalizeBooleanFlags, wholeNumber } from "../flags.ts";
 
 export interface GetFlags {
   readonly consistency: string;

@@ -4,7 +4,7 @@ import { createInterface } from "node:readline/promises";
 import { textOf } from "../../platform/node/files.ts";
 import type { TxnRequest } from "../../protocol/requests.ts";
 import { fail } from "../exit.ts";
-import { readStdin } from "../globals.ts";
+import { readStdin } from "../prompts.ts";
 import { parseTxn, TxnBlocks } from "./txn-parser.ts";
 
 const PROMPTS = ["compares:", "success requests (get, put, del):", "failure requests (get, put, del):"];

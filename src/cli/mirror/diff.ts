@@ -13,8 +13,8 @@ import type { KeyValue } from "../../protocol/key-value.ts";
 import { endsWithLease } from "../../protocol/lock-keys.ts";
 import type { RangeResult, Response } from "../../protocol/responses.ts";
 import { pagesOf } from "../../transport/pagination.ts";
+import type { CallLimits } from "../connection.ts";
 import { textOf } from "../exit.ts";
-import type { CallLimits } from "../globals.ts";
 import { isMarker, isMarkerKey, type MarkerKeys, markerKeysOf } from "./marker.ts";
 import type { RetryOptions } from "./retry.ts";
 

@@ -2,8 +2,8 @@
 import { setTimeout as delay } from "node:timers/promises";
 import type { Client } from "../../client/client.ts";
 import { isRetryable } from "../../concurrency/call-context.ts";
+import type { CallLimits } from "../connection.ts";
 import { textOf } from "../exit.ts";
-import type { CallLimits } from "../globals.ts";
 
 export const RETRY_DELAY_MS = 500;
 

@@ -2,7 +2,10 @@
 import { Option } from "commander";
 import { encodeUtf8 } from "../../base/bytes.ts";
 import type { Client } from "../../client/client.ts";
-import { commaList, type Globals, type QuorateCommand, userOf, withClient } from "../globals.ts";
+import type { QuorateCommand } from "../command.ts";
+import { withClient } from "../connection.ts";
+import { commaList } from "../flags.ts";
+import { type Globals, userOf } from "../globals.ts";
 import { ProgressBar } from "../output/progress.ts";
 import type { PairsOptions } from "./diff.ts";
 

@@ -9,7 +9,7 @@ import type { StoreError } from "../../base/errors.ts";
 import { alarmText, formatId, type LeaseId, type MemberId } from "../../base/ids.ts";
 import type { HashKvResponse, StatusResponse } from "../../client/client.ts";
 import type { WatchEvent, WatchResponse } from "../../client/watch.ts";
-import type { LockQueueEntry, LockStatus } from "../../concurrency/lock-status.ts";
+import type { LockQueueEntry, LockStatus } from "../../concurrency/locks/status.ts";
 import type { BackupInfo } from "../../embed/snapshot.ts";
 import { autopilotOf } from "../../health/autopilot.ts";
 import { describeBackups } from "../../health/backup.ts";

@@ -23,7 +23,7 @@ import type { AuthenticateRequest, Request } from "../../protocol/requests.ts";
 import type { Response, StatsResult, StatusResult, WireStats } from "../../protocol/responses.ts";
 import type { WatchRequest } from "../../protocol/watch.ts";
 import type { SocketHost } from "../../server/listeners/socket-session.ts";
-import type { ClientChannel } from "../../transport/client-channel.ts";
+import type { ClientChannel } from "../../transport/channel/client-channel.ts";
 import type { Tls } from "../../transport/node/tls.ts";
 
 export interface EtcdUiBackendOptions {

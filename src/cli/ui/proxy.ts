@@ -15,7 +15,7 @@ import { UI_MODES, type UiMode } from "../../protocol/request-table.ts";
 import { httpUrl } from "../../protocol/urls.ts";
 import { UiEndpoint } from "../../server/listeners/ui.ts";
 import { ClientListener } from "../../server/listeners/websocket.ts";
-import { FROM_CLIENT, FrameWriter } from "../../transport/client-wire.ts";
+import { FROM_CLIENT, FrameWriter } from "../../transport/channel/client-wire.ts";
 import { type HttpExchange, sendResponse, textResponse } from "../../transport/http-exchange.ts";
 import type { Connection, Listener } from "../../transport/network.ts";
 import { getHeaders } from "../../transport/node/http-get.ts";

@@ -5,7 +5,7 @@ import { mkdtemp, open, rename, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { promisify } from "node:util";
-import { freeBytes } from "../../base/bytes.ts";
+import { detachBuffer } from "../../base/bytes.ts";
 import { badConfig, isError, StoreError } from "../../base/errors.ts";
 import { isWindows, retryWhileInUse } from "./windows.ts";
 
@@ -69,7 +69,7 @@ export async function* readFileChunks(path: string): AsyncGenerator<Uint8Array, 
     for await (const piece of createReadStream(path, { highWaterMark: READ_BYTES })) {
       const { buffer, byteOffset, byteLength } = piece as Buffer;
       yield new Uint8Array(buffer, byteOffset, byteLength);
-      freeBytes(piece);
+      detachBuffer(piece);
     }
   } catch (error) {
     throw fileError(error, "reading", path);

@@ -13,7 +13,7 @@ import type { Disk } from "../../platform/disk.ts";
 import type { Logger } from "../../platform/log.ts";
 import type { SoftState } from "../../raft/ready.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
-import type { Peer } from "../../transport/handshake.ts";
+import type { Peer } from "../../transport/peer/handshake.ts";
 
 /** The name of a marker directory in the data directory. It exists if the member has stopped for this reason. */
 const MARKER = "second-cluster";

@@ -16,8 +16,8 @@ import type { Raft } from "../../raft/raft.ts";
 import type { StateMachine } from "../../state-machine/state-machine.ts";
 import type { StateBackend } from "../../storage/state-backend.ts";
 import { parseReachableAddress } from "../../transport/address.ts";
-import type { Peer } from "../../transport/handshake.ts";
-import type { PeerMesh } from "../../transport/peers.ts";
+import type { Peer } from "../../transport/peer/handshake.ts";
+import type { PeerMesh } from "../../transport/peer/peers.ts";
 import { CONF_KEY, confOf } from "../state/loading.ts";
 
 /** As in etcd, an address must have a port. */

@@ -13,7 +13,7 @@ import type { Raft } from "../../raft/raft.ts";
 import type { Ready } from "../../raft/ready.ts";
 import type { StateBackend } from "../../storage/state-backend.ts";
 import type { Connection } from "../../transport/network.ts";
-import type { PeerMesh } from "../../transport/peers.ts";
+import type { PeerMesh } from "../../transport/peer/peers.ts";
 import type { Driver } from "../driver.ts";
 import type { LoadedMachine } from "../state/checkpoint.ts";
 import { CONF_KEY, confOf, decodeConf } from "../state/loading.ts";

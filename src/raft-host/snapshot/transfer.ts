@@ -17,7 +17,7 @@ import type { InstallSnapshot } from "../../raft/message.ts";
 import { SnapshotReceiver } from "../../storage/snapshot-stream.ts";
 import type { StateBackend, StateSnapshot } from "../../storage/state-backend.ts";
 import type { Connection } from "../../transport/network.ts";
-import type { PeerMesh } from "../../transport/peers.ts";
+import type { PeerMesh } from "../../transport/peer/peers.ts";
 import { decodeSnapshotHeader, encodeSnapshotHeader } from "../bootstrap/hello.ts";
 import { SnapshotLoader } from "./loader.ts";
 

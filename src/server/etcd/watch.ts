@@ -2,7 +2,7 @@
 import { revision } from "../../base/ids.ts";
 import { type EtcdWatchRequest, WATCH } from "../../protocol/etcd/messages.ts";
 import type { WatchId, WireWatchResponse } from "../../protocol/watch.ts";
-import { WatchFlow } from "../../transport/watch-flow.ts";
+import { WatchFlow } from "../../transport/channel/watch-flow.ts";
 import type { Service } from "../service.ts";
 import type { Caller, Streaming } from "./handlers.ts";
 

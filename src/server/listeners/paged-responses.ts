@@ -6,11 +6,11 @@ import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { bytesIn, isLong } from "../../protocol/paged-results.ts";
 import type { Response } from "../../protocol/responses.ts";
-import { pageFrame } from "../../transport/client-wire.ts";
+import { pageFrame } from "../../transport/channel/client-wire.ts";
+import { type ResultTransfer, ResultWindow } from "../../transport/channel/result-window.ts";
 import type { MemoryAccount } from "../../transport/memory-budget.ts";
 import { resultCost } from "../../transport/memory-costs.ts";
 import type { Connection } from "../../transport/network.ts";
-import { type ResultTransfer, ResultWindow } from "../../transport/result-window.ts";
 
 export interface PagedResponsesOptions {
   readonly clock: Clock;

@@ -6,8 +6,8 @@
 import { ANONYMOUS, SYSTEM_USER } from "../../protocol/identity.ts";
 import type { MemoryBudget } from "../../transport/memory-budget.ts";
 import type { Connection } from "../../transport/network.ts";
-import { clientsOnlyMesh, type PeerClientOptions } from "../../transport/peer-client.ts";
-import type { PeerMesh } from "../../transport/peers.ts";
+import { clientsOnlyMesh, type PeerClientOptions } from "../../transport/peer/peer-client.ts";
+import type { PeerMesh } from "../../transport/peer/peers.ts";
 import type { Service } from "../service.ts";
 import { ClientProtocolServer } from "./websocket.ts";
 

@@ -14,7 +14,7 @@ import type { AutopilotStatus } from "../../protocol/responses.ts";
 import type { RaftHostMetrics } from "../../raft-host/observer.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 import type { StateMachineMetrics } from "../../state-machine/state-machine.ts";
-import type { PeerTraffic } from "../../transport/peers.ts";
+import type { PeerTraffic } from "../../transport/peer/peers.ts";
 import type { Authenticator } from "../auth/authenticator.ts";
 import type { Backups } from "../backup/backups.ts";
 import type { QuotaEnforcer } from "../quota/enforcer.ts";

@@ -8,7 +8,7 @@ import { Lifecycle } from "../../replica/lifecycle.ts";
 import { followReplica, type LocalReplica } from "../../replica/local-replica.ts";
 import type { FixedReplica, SimulatedNode } from "../../replica/simulated.ts";
 import type { Server } from "../../server/server.ts";
-import { peerClientDialer } from "../../transport/peer-client.ts";
+import { peerClientDialer } from "../../transport/peer/peer-client.ts";
 import { SimulatedCluster } from "../cluster.ts";
 import type { ProcessWorld, SimulatedWorld } from "../world.ts";
 import type { Process } from "./process.ts";

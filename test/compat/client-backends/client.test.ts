@@ -14,20 +14,20 @@ import type { Client } from "../../../src/client/client.ts";
 import { compare, op } from "../../../src/client/txn.ts";
 import type { Watch } from "../../../src/client/watch.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
-import { Election, observeElection } from "../../../src/concurrency/election.ts";
 import { putEphemeral } from "../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/lock.ts";
-import { lockStatus } from "../../../src/concurrency/lock-status.ts";
-import { Mutex } from "../../../src/concurrency/mutex.ts";
-import { Session } from "../../../src/concurrency/session.ts";
-import { withShards } from "../../../src/concurrency/shards.ts";
+import { Election, observeElection } from "../../../src/concurrency/locks/election.ts";
+import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/locks/lock.ts";
+import { Mutex } from "../../../src/concurrency/locks/mutex.ts";
 import {
   acquireReadLock,
   acquireSemaphore,
   tryAcquireSemaphore,
   withReadLock,
-} from "../../../src/concurrency/shared-lock.ts";
+} from "../../../src/concurrency/locks/shared-lock.ts";
+import { lockStatus } from "../../../src/concurrency/locks/status.ts";
+import { Session } from "../../../src/concurrency/session.ts";
+import { withShards } from "../../../src/concurrency/shards/shards.ts";
 import { stm } from "../../../src/concurrency/stm.ts";
 import { failure } from "../../support/failure.ts";
 import { BACKENDS, type Store } from "./backends.ts";

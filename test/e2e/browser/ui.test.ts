@@ -22,7 +22,7 @@ import {
 } from "../../../src/index.ts";
 import { decodeRequest } from "../../../src/protocol/codec.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { CALL_HEADER, FROM_CLIENT } from "../../../src/transport/client-wire.ts";
+import { CALL_HEADER, FROM_CLIENT } from "../../../src/transport/channel/client-wire.ts";
 import { decodeFrame } from "../../../src/transport/frame.ts";
 import { afterSwap } from "../../support/after-swap.ts";
 import { BROWSER, requireBrowser, sharedBrowser } from "../../support/browser.ts";

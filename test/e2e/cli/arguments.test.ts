@@ -6,7 +6,7 @@ import { Readable } from "node:stream";
 import type { Command } from "commander";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { formatId } from "../../../src/base/ids.ts";
-import { parseDuration } from "../../../src/cli/globals.ts";
+import { parseDuration } from "../../../src/cli/flags.ts";
 import { FORMATS } from "../../../src/cli/output/formats.ts";
 import { buildProgram } from "../../../src/cli/program.ts";
 import { Node } from "../../../src/embed/node.ts";

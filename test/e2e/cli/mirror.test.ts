@@ -11,7 +11,7 @@ import type { Node } from "../../../src/embed/node.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../../src/platform/node/random.ts";
-import { connectChannel } from "../../../src/transport/client-channel.ts";
+import { connectChannel } from "../../../src/transport/channel/client-channel.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { cutting } from "../../support/breaking-connection.ts";
 import { quorate, start } from "../../support/cli.ts";

@@ -6,7 +6,7 @@ import { connect as connectTcp } from "node:net";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
-import { parseDuration } from "../../../src/cli/globals.ts";
+import { parseDuration } from "../../../src/cli/flags.ts";
 import { Node } from "../../../src/index.ts";
 import { MAIN, quorate, type Running, start } from "../../support/cli.ts";
 import { temporaryDir } from "../../support/directory.ts";

@@ -18,7 +18,7 @@ import { DEFAULTS } from "../../../src/server/options.ts";
 import { checkLinearizability } from "../../../src/testing/checkers/linearizability.ts";
 import { OK, type Verdict, violation } from "../../../src/testing/checkers/verdict.ts";
 import { History } from "../../../src/testing/history.ts";
-import { connectChannel } from "../../../src/transport/client-channel.ts";
+import { connectChannel } from "../../../src/transport/channel/client-channel.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
 import { checkAvailability } from "../framework/checkers/availability.ts";
 import type { RunRecord } from "../framework/checkers/run-record.ts";

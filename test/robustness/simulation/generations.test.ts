@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { MARKERS, nameOf } from "../../../src/backup/names.ts";
 import { messageOf, StoreError } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { acquireLock, withLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock, withLock } from "../../../src/concurrency/locks/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { readClaims, writeClaims } from "../../../src/replica/directory.ts";
 import type { RecoveryRequest } from "../../../src/replica/status.ts";

@@ -3,7 +3,7 @@
  * The mutants "gray-*" break these rules.
  */
 import { describe, expect, test } from "vitest";
-import { withLock } from "../../../src/concurrency/lock.ts";
+import { withLock } from "../../../src/concurrency/locks/lock.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
 import { withBackup } from "../../support/backup-scenario.ts";
 import { keepBusy, keepWriting, rollOut, transfersOf } from "../../support/gray-failures.ts";

@@ -4,7 +4,7 @@ import { memberId, NO_CLUSTER } from "../../../src/base/ids.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { encodeHello } from "../../../src/raft-host/bootstrap/hello.ts";
 import { openDataDir } from "../../../src/storage/data-dir.ts";
-import { PeerMesh } from "../../../src/transport/peers.ts";
+import { PeerMesh } from "../../../src/transport/peer/peers.ts";
 import { tapHellos } from "../../support/hellos.ts";
 import { type Rig, setUp, THREE } from "../../support/replica-scenario.ts";
 import { peerUrlOf, SECRET } from "../../support/simulated-replicas.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { Client } from "../../../src/client/client.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
-import { connectChannel } from "../../../src/transport/client-channel.ts";
+import { connectChannel } from "../../../src/transport/channel/client-channel.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 
 test.each([1, 2])("serializable reads, new watches and lists see the client's own writes, seed %d", async (seed) => {

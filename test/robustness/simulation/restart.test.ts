@@ -6,7 +6,7 @@ import { describe, expect, test } from "vitest";
 import { BACKUPS, MARKERS, nameOf, positionOf } from "../../../src/backup/names.ts";
 import { messageOf } from "../../../src/base/errors.ts";
 import { NO_CLUSTER } from "../../../src/base/ids.ts";
-import { acquireLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock } from "../../../src/concurrency/locks/lock.ts";
 import type { BackupTarget } from "../../../src/platform/backup-target.ts";
 import { readCluster, writeCluster } from "../../../src/replica/directory.ts";
 import { recoverDirectory } from "../../../src/replica/recovery/recover.ts";

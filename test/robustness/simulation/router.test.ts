@@ -3,14 +3,14 @@ import { describe, expect, test } from "vitest";
 import { clusterId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { Router } from "../../../src/client/router.ts";
-import { acquireLock } from "../../../src/concurrency/lock.ts";
+import { acquireLock } from "../../../src/concurrency/locks/lock.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import { SimulatedCluster, SimulatedWorld } from "../../../src/testing/index.ts";
-import { connectChannel } from "../../../src/transport/client-channel.ts";
-import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
-import { peerClientDialer } from "../../../src/transport/peer-client.ts";
+import { connectChannel } from "../../../src/transport/channel/client-channel.ts";
+import { FROM_CLIENT, FrameWriter } from "../../../src/transport/channel/client-wire.ts";
+import { peerClientDialer } from "../../../src/transport/peer/peer-client.ts";
 import { enableUsers } from "../../support/users.ts";
 
 const SECRET = "the cluster secret";

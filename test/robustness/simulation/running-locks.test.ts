@@ -2,18 +2,14 @@
 import { describe, expect, test } from "vitest";
 import { messageOf } from "../../../src/base/errors.ts";
 import type { Client } from "../../../src/client/client.ts";
-import { Election } from "../../../src/concurrency/election.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import {
-  acquireLock,
-  type SharedLockHandle,
-  tryAcquireLock,
-  withLeadership,
-  withLock,
-} from "../../../src/concurrency/lock.ts";
-import { Mutex } from "../../../src/concurrency/mutex.ts";
+import { Election } from "../../../src/concurrency/locks/election.ts";
+import type { SharedLockHandle } from "../../../src/concurrency/locks/handle.ts";
+import { withLeadership } from "../../../src/concurrency/locks/leadership.ts";
+import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/locks/lock.ts";
+import { Mutex } from "../../../src/concurrency/locks/mutex.ts";
+import { acquireSemaphore, withSemaphore } from "../../../src/concurrency/locks/shared-lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
-import { acquireSemaphore, withSemaphore } from "../../../src/concurrency/shared-lock.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { followersOf, listed, type Rig, started, THREE, withSettings } from "../../support/replica-scenario.ts";

@@ -1,7 +1,7 @@
 /** `withShards` on virtual time. test/unit/concurrency/shards.test.ts has the quick tests, and test/e2e/share-out-work.test.ts real replicas. */
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { encodeRegistration } from "../../../src/concurrency/shard-assignment.ts";
+import { encodeRegistration } from "../../../src/concurrency/shards/assignment.ts";
 import { lockStatus, op } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { budget } from "../../support/budget.ts";

@@ -12,8 +12,8 @@ import {
   toClusterConfig,
 } from "../../../src/cli/cluster/config.ts";
 import { addSettings, settingsOf } from "../../../src/cli/cluster/settings.ts";
+import { QuorateCommand } from "../../../src/cli/command.ts";
 import { exitCodeOf } from "../../../src/cli/exit.ts";
-import { QuorateCommand } from "../../../src/cli/globals.ts";
 import { temporaryDir } from "../../support/directory.ts";
 
 const n1 = { name: "n1", clientUrl: "ws://127.0.0.1:7400", peerUrl: "ws://127.0.0.1:7401" };

@@ -1,7 +1,8 @@
 import type { Command } from "commander";
 import { afterEach, expect, test, vi } from "vitest";
 import { checkEtcdEnv } from "../../../src/cli/environment.ts";
-import { connectionFlags, type Globals, globalsOf, normalizeBooleanFlags } from "../../../src/cli/globals.ts";
+import { normalizeBooleanFlags } from "../../../src/cli/flags.ts";
+import { connectionFlags, type Globals, globalsOf } from "../../../src/cli/globals.ts";
 import { buildProgram } from "../../../src/cli/program.ts";
 
 afterEach(() => void vi.unstubAllEnvs());

@@ -16,7 +16,7 @@ import { CALLS, WATCH } from "../../../src/protocol/etcd/messages.ts";
 import { ETCD_VERSION } from "../../../src/protocol/etcd/version.ts";
 import type { Credentials } from "../../../src/protocol/identity.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
-import type { ClientChannel } from "../../../src/transport/client-channel.ts";
+import type { ClientChannel } from "../../../src/transport/channel/client-channel.ts";
 import type { HttpCall, HttpClient } from "../../../src/transport/http-client.ts";
 import { dialHttp2 } from "../../../src/transport/node/http2-client.ts";
 import { listen } from "../../support/listen.ts";

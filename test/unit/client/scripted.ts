@@ -17,8 +17,8 @@ import type { Request } from "../../../src/protocol/requests.ts";
 import type { Response, Result, ResultOf } from "../../../src/protocol/responses.ts";
 import { InProcessChannel } from "../../../src/server/listeners/in-process.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import type { ClientChannel } from "../../../src/transport/client-channel.ts";
-import { SharedWindow } from "../../../src/transport/shared-window.ts";
+import type { ClientChannel } from "../../../src/transport/channel/client-channel.ts";
+import { SharedWindow } from "../../../src/transport/channel/shared-window.ts";
 import { failure } from "../../support/failure.ts";
 
 const CLUSTER = clusterId(0xc1n);

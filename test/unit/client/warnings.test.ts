@@ -2,7 +2,7 @@ import { expect, test } from "vitest";
 import { withLog } from "../../../src/client/events.ts";
 import { WarningThrottle } from "../../../src/client/warnings.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
-import { withLock } from "../../../src/concurrency/lock.ts";
+import { withLock } from "../../../src/concurrency/locks/lock.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";
 import { Stage } from "../../support/lock-member.ts";

@@ -2,7 +2,7 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Client } from "../../../src/client/client.ts";
 import { op } from "../../../src/client/txn.ts";
-import { Election, observeElection } from "../../../src/concurrency/election.ts";
+import { Election, observeElection } from "../../../src/concurrency/locks/election.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { prefixEnd } from "../../../src/protocol/range.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";

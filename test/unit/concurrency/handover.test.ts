@@ -4,22 +4,17 @@ import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import type { Client } from "../../../src/client/client.ts";
-import {
-  acquireLock,
-  type LockHandle,
-  type SharedLockHandle,
-  tryAcquireLock,
-  withLeadership,
-  withLock,
-} from "../../../src/concurrency/lock.ts";
-import { Mutex } from "../../../src/concurrency/mutex.ts";
-import { Session } from "../../../src/concurrency/session.ts";
+import type { LockHandle, SharedLockHandle } from "../../../src/concurrency/locks/handle.ts";
+import { withLeadership } from "../../../src/concurrency/locks/leadership.ts";
+import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/locks/lock.ts";
+import { Mutex } from "../../../src/concurrency/locks/mutex.ts";
 import {
   acquireReadLock,
   tryAcquireReadLock,
   tryAcquireSemaphore,
   withReadLock,
-} from "../../../src/concurrency/shared-lock.ts";
+} from "../../../src/concurrency/locks/shared-lock.ts";
+import { Session } from "../../../src/concurrency/session.ts";
 import { KeyIndex } from "../../../src/kv/key-index.ts";
 import { Store } from "../../../src/kv/store.ts";
 import { hasNoLease, queueKeyOf } from "../../../src/lock-queue/queue.ts";

@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
-import type { LockHandle } from "../../../src/concurrency/lock.ts";
-import { Mutex } from "../../../src/concurrency/mutex.ts";
+import type { LockHandle } from "../../../src/concurrency/locks/handle.ts";
+import { Mutex } from "../../../src/concurrency/locks/mutex.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";

@@ -1,7 +1,9 @@
 import { describe, expect, test, vi } from "vitest";
 import { StoreError } from "../../../src/base/errors.ts";
 import { op } from "../../../src/client/txn.ts";
-import { acquireLock, type LockHandle, withLeadership, withLock } from "../../../src/concurrency/lock.ts";
+import type { LockHandle } from "../../../src/concurrency/locks/handle.ts";
+import { withLeadership } from "../../../src/concurrency/locks/leadership.ts";
+import { acquireLock, withLock } from "../../../src/concurrency/locks/lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";

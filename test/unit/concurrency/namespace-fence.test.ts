@@ -2,11 +2,11 @@
 import { describe, expect, test } from "vitest";
 import type { ClientView } from "../../../src/client/namespace.ts";
 import { op } from "../../../src/client/txn.ts";
-import { Election } from "../../../src/concurrency/election.ts";
-import { acquireLock } from "../../../src/concurrency/lock.ts";
-import { Mutex } from "../../../src/concurrency/mutex.ts";
+import { Election } from "../../../src/concurrency/locks/election.ts";
+import { acquireLock } from "../../../src/concurrency/locks/lock.ts";
+import { Mutex } from "../../../src/concurrency/locks/mutex.ts";
+import { acquireReadLock } from "../../../src/concurrency/locks/shared-lock.ts";
 import { Session } from "../../../src/concurrency/session.ts";
-import { acquireReadLock } from "../../../src/concurrency/shared-lock.ts";
 import type { Compare } from "../../../src/protocol/requests.ts";
 import { member } from "../../support/lock-member.ts";
 

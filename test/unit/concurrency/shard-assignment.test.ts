@@ -7,7 +7,7 @@ import {
   encodeRegistration,
   type RegisteredReplica,
   settlingWith,
-} from "../../../src/concurrency/shard-assignment.ts";
+} from "../../../src/concurrency/shards/assignment.ts";
 import { budget } from "../../support/budget.ts";
 import { expectGoldenLines } from "../../support/golden.ts";
 import { testSeed } from "../../support/seed.ts";

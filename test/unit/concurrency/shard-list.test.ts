@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
-import { SHARDS_MAX, shardsOf, usableShardsOf } from "../../../src/concurrency/shard-list.ts";
+import { SHARDS_MAX, shardsOf, usableShardsOf } from "../../../src/concurrency/shards/list.ts";
 import { budget } from "../../support/budget.ts";
 import { testSeed } from "../../support/seed.ts";
 import { named, resultOf } from "../../support/shards.ts";

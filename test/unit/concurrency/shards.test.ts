@@ -1,7 +1,7 @@
 /** The quick tests of `withShards`. test/robustness/simulation/shards.test.ts has deploys and faults. */
 import { getEventListeners } from "node:events";
 import { expect, test } from "vitest";
-import { SHARDS_MAX } from "../../../src/concurrency/shard-list.ts";
+import { SHARDS_MAX } from "../../../src/concurrency/shards/list.ts";
 import { op, withShards } from "../../../src/index.ts";
 import { sleep } from "../../../src/platform/clock.ts";
 import { named, openShards, TTL_MS, untilAborted } from "../../support/shards.ts";

@@ -2,10 +2,8 @@ import { hostname } from "node:os";
 import { describe, expect, test, vi } from "vitest";
 import type { ClientView } from "../../../src/client/namespace.ts";
 import { op } from "../../../src/client/txn.ts";
-import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/lock.ts";
-import { lockStatus } from "../../../src/concurrency/lock-status.ts";
-import { Mutex } from "../../../src/concurrency/mutex.ts";
-import { Session } from "../../../src/concurrency/session.ts";
+import { acquireLock, tryAcquireLock, withLock } from "../../../src/concurrency/locks/lock.ts";
+import { Mutex } from "../../../src/concurrency/locks/mutex.ts";
 import {
   acquireReadLock,
   acquireSemaphore,
@@ -13,7 +11,9 @@ import {
   tryAcquireSemaphore,
   withReadLock,
   withSemaphore,
-} from "../../../src/concurrency/shared-lock.ts";
+} from "../../../src/concurrency/locks/shared-lock.ts";
+import { lockStatus } from "../../../src/concurrency/locks/status.ts";
+import { Session } from "../../../src/concurrency/session.ts";
 import type { Compare } from "../../../src/protocol/requests.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 

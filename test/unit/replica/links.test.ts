@@ -4,7 +4,7 @@ import { EMPTY } from "../../../src/base/bytes.ts";
 import { clusterId, memberId } from "../../../src/base/ids.ts";
 import { Links, requestBootstrap } from "../../../src/replica/links.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { Handshake } from "../../../src/transport/handshake.ts";
+import { Handshake } from "../../../src/transport/peer/handshake.ts";
 
 test("a replica accepts 2,048 links, and rejects one more", async () => {
   const world = new SimulatedWorld({ seed: 1 });

@@ -13,7 +13,7 @@ import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { encodeClientHello } from "../../../src/protocol/codec.ts";
 import { httpUrl } from "../../../src/protocol/urls.ts";
 import { ReadScheduler } from "../../../src/server/services/read-scheduler.ts";
-import { FROM_CLIENT, FrameWriter } from "../../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FrameWriter } from "../../../src/transport/channel/client-wire.ts";
 import { type MemoryAccount, MemoryBudget } from "../../../src/transport/memory-budget.ts";
 import type { Connection } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";

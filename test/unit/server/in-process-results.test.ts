@@ -8,7 +8,7 @@ import { SYSTEM_USER } from "../../../src/protocol/identity.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { DeleteRangeResult, RangeResult, Result } from "../../../src/protocol/responses.ts";
 import { InProcessChannel } from "../../../src/server/listeners/in-process.ts";
-import { SharedWindow } from "../../../src/transport/shared-window.ts";
+import { SharedWindow } from "../../../src/transport/channel/shared-window.ts";
 import { bytes, Member } from "../../support/state.ts";
 
 const header = { clusterId: clusterId(1n), memberId: memberId(2n), revision: revision(3), raftTerm: term(4) };

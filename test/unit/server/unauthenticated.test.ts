@@ -15,7 +15,7 @@ import { httpUrl } from "../../../src/protocol/urls.ts";
 import { RaftHost } from "../../../src/raft-host/raft-host.ts";
 import { Dispatcher } from "../../../src/server/services/dispatcher.ts";
 import { Host } from "../../../src/testing/world.ts";
-import { FROM_CLIENT, FROM_SERVER, FrameWriter, RESPONSE_HEADER } from "../../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FROM_SERVER, FrameWriter, RESPONSE_HEADER } from "../../../src/transport/channel/client-wire.ts";
 import { decodeFrame } from "../../../src/transport/frame.ts";
 import { type HttpExchange, serveReads } from "../../../src/transport/http-exchange.ts";
 import { CertificateFiles } from "../../../src/transport/node/tls.ts";

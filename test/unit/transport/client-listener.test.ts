@@ -13,7 +13,7 @@ import {
   encodeResponse,
 } from "../../../src/protocol/codec.ts";
 import type { PutRequest } from "../../../src/protocol/requests.ts";
-import { FROM_CLIENT, FROM_SERVER, RESPONSE_HEADER, readLeader } from "../../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FROM_SERVER, RESPONSE_HEADER, readLeader } from "../../../src/transport/channel/client-wire.ts";
 import { PUT_ANSWER, type RawConnection, Rig, responseOf, STAMP } from "../../support/client-rig.ts";
 import { testSeed } from "../../support/seed.ts";
 

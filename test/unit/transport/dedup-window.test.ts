@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { DedupWindow } from "../../../src/transport/dedup-window.ts";
+import { DedupWindow } from "../../../src/transport/peer/dedup-window.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();

@@ -7,9 +7,9 @@ import type { ServerOptions } from "../../../src/server/options.ts";
 import { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster, simulatedClient } from "../../../src/testing/cluster.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { isHandshakeFrame } from "../../../src/transport/handshake.ts";
-import { peerClientDialer } from "../../../src/transport/peer-client.ts";
-import { PeerMesh } from "../../../src/transport/peers.ts";
+import { isHandshakeFrame } from "../../../src/transport/peer/handshake.ts";
+import { peerClientDialer } from "../../../src/transport/peer/peer-client.ts";
+import { PeerMesh } from "../../../src/transport/peer/peers.ts";
 
 const secret = "the cluster secret";
 const LIMITS = { maxFrameBytes: 1 << 20, timeoutMs: 1_000 };

@@ -13,11 +13,16 @@ import type { Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../../src/protocol/responses.ts";
 import { StoredKeyValue } from "../../../src/protocol/stored-key-value.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
-import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
-import { CONVERTED_AT_ONCE_MAX, SlicedDecoder, UNDECODED_BYTES_MAX } from "../../../src/transport/long-results.ts";
-import { PAGE_WINDOW_BYTES, PageDecoder } from "../../../src/transport/page-decoder.ts";
-import { PortChannels, type ToListener } from "../../../src/transport/port-channel.ts";
-import { ResultWindow } from "../../../src/transport/result-window.ts";
+import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/channel/client-wire.ts";
+import {
+  CONVERTED_AT_ONCE_MAX,
+  SlicedDecoder,
+  UNDECODED_BYTES_MAX,
+} from "../../../src/transport/channel/long-results.ts";
+import { PAGE_WINDOW_BYTES, PageDecoder } from "../../../src/transport/channel/page-decoder.ts";
+import { PortChannels } from "../../../src/transport/channel/port-channel.ts";
+import type { ToListener } from "../../../src/transport/channel/port-messages.ts";
+import { ResultWindow } from "../../../src/transport/channel/result-window.ts";
 import { Rig, type RigOptions, responseOf, STAMP } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
 

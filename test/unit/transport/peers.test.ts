@@ -6,10 +6,10 @@ import type { Logger } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
 import { NodeRandom } from "../../../src/platform/node/random.ts";
 import { type Host, SimulatedWorld } from "../../../src/testing/world.ts";
-import { Handshake } from "../../../src/transport/handshake.ts";
 import type { Connection, Network } from "../../../src/transport/network.ts";
 import { WebSocketNetwork } from "../../../src/transport/node/websocket.ts";
-import { PeerMesh, type PeerMeshOptions } from "../../../src/transport/peers.ts";
+import { Handshake } from "../../../src/transport/peer/handshake.ts";
+import { PeerMesh, type PeerMeshOptions } from "../../../src/transport/peer/peers.ts";
 import { testSeed } from "../../support/seed.ts";
 
 const seed = testSeed();

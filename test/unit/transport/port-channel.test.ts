@@ -5,7 +5,9 @@ import type { StoreError } from "../../../src/base/errors.ts";
 import { leaseId } from "../../../src/base/ids.ts";
 import { openMember } from "../../../src/embed/member.ts";
 import { silent } from "../../../src/platform/log.ts";
-import { PortChannels, PortListener, type ToListener } from "../../../src/transport/port-channel.ts";
+import { PortChannels } from "../../../src/transport/channel/port-channel.ts";
+import { PortListener } from "../../../src/transport/channel/port-listener.ts";
+import type { ToListener } from "../../../src/transport/channel/port-messages.ts";
 import { failure } from "../../support/failure.ts";
 
 async function connected(limits: { readonly maxCalls?: number; readonly maxBytes?: number } = {}) {

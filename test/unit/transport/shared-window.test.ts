@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import type { Client, Watch } from "../../../src/index.ts";
-import { SHARED_WINDOW_BYTES } from "../../../src/transport/shared-window.ts";
+import { SHARED_WINDOW_BYTES } from "../../../src/transport/channel/shared-window.ts";
 import { inProcessClient } from "../../support/in-process-client.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";

@@ -6,7 +6,7 @@ import { NO_LEASE, revision, term } from "../../../src/base/ids.ts";
 import type { ServedWatch, WatchReceiver, WatchSender, WatchStreamOptions } from "../../../src/protocol/channel.ts";
 import { decodeError, encodeClientHello, encodeWatchRequest } from "../../../src/protocol/codec.ts";
 import type { WatchRequest, WireWatchResponse } from "../../../src/protocol/watch.ts";
-import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/client-wire.ts";
+import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/channel/client-wire.ts";
 import { type RawConnection, Rig, type RigOptions, STAMP } from "../../support/client-rig.ts";
 import { EMPTY_WATCH_RESPONSE } from "../../support/service.ts";
 

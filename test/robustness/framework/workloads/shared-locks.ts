@@ -2,13 +2,13 @@ import { onceAborted } from "../../../../src/base/abort.ts";
 import { type RandomSource, randomInt } from "../../../../src/base/prng.ts";
 import type { Client } from "../../../../src/client/client.ts";
 import { op } from "../../../../src/client/txn.ts";
-import { acquireLock, tryAcquireLock } from "../../../../src/concurrency/lock.ts";
+import { acquireLock, tryAcquireLock } from "../../../../src/concurrency/locks/lock.ts";
 import {
   acquireReadLock,
   acquireSemaphore,
   tryAcquireReadLock,
   tryAcquireSemaphore,
-} from "../../../../src/concurrency/shared-lock.ts";
+} from "../../../../src/concurrency/locks/shared-lock.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
 import type { FencedWrite } from "../../../../src/testing/checkers/fencing.ts";
 import type { Claim, Hold } from "../checkers/shared-locks.ts";

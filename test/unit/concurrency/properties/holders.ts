@@ -1,10 +1,11 @@
 /** Runs the steps that hold a lock, a leadership or a registered key, and checks their guarantees. */
 import { StoreError } from "../../../../src/base/errors.ts";
-import { Election } from "../../../../src/concurrency/election.ts";
 import { putEphemeral } from "../../../../src/concurrency/ephemeral-key.ts";
 import { initializeOnce } from "../../../../src/concurrency/initialize-once.ts";
-import { acquireLock, withLeadership, withLock } from "../../../../src/concurrency/lock.ts";
-import { Mutex } from "../../../../src/concurrency/mutex.ts";
+import { Election } from "../../../../src/concurrency/locks/election.ts";
+import { withLeadership } from "../../../../src/concurrency/locks/leadership.ts";
+import { acquireLock, withLock } from "../../../../src/concurrency/locks/lock.ts";
+import { Mutex } from "../../../../src/concurrency/locks/mutex.ts";
 import { Session } from "../../../../src/concurrency/session.ts";
 import { sleep } from "../../../../src/platform/clock.ts";
 import { type Machine, OWN_ERROR, type Scene, TTL, work } from "./scene.ts";

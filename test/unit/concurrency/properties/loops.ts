@@ -1,7 +1,7 @@
 /** Runs the steps that loop over an iterator or poll an embedded member. */
 
 import { ConfigWatcher } from "../../../../src/concurrency/config-watcher.ts";
-import { observeElection } from "../../../../src/concurrency/election.ts";
+import { observeElection } from "../../../../src/concurrency/locks/election.ts";
 import { type Clock, sleep } from "../../../../src/platform/clock.ts";
 import { inProcessClient } from "../../../support/in-process-client.ts";
 import { JOBS, type Machine, type Scene, TTL } from "./scene.ts";

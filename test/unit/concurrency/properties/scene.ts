@@ -10,7 +10,7 @@ import { type Clock, fixedRateTimer, sleep, type Timer } from "../../../../src/p
 import { silent } from "../../../../src/platform/log.ts";
 import { MAX_FRAME_BYTES, SimulatedCluster } from "../../../../src/testing/cluster.ts";
 import type { SimulatedWorld } from "../../../../src/testing/world.ts";
-import { connectChannel } from "../../../../src/transport/client-channel.ts";
+import { connectChannel } from "../../../../src/transport/channel/client-channel.ts";
 import { type Limit, MACHINES } from "./steps.ts";
 
 export const TTL = 3;

@@ -1,12 +1,13 @@
 /** Runs the steps that hold a semaphore, a read lock or several names, and checks their guarantees. */
 import { StoreError } from "../../../../src/base/errors.ts";
-import { type SharedLockHandle, tryAcquireLock, withLock } from "../../../../src/concurrency/lock.ts";
+import type { SharedLockHandle } from "../../../../src/concurrency/locks/handle.ts";
+import { tryAcquireLock, withLock } from "../../../../src/concurrency/locks/lock.ts";
 import {
   tryAcquireReadLock,
   tryAcquireSemaphore,
   withReadLock,
   withSemaphore,
-} from "../../../../src/concurrency/shared-lock.ts";
+} from "../../../../src/concurrency/locks/shared-lock.ts";
 import type { Compare } from "../../../../src/protocol/requests.ts";
 import { type Machine, OWN_ERROR, type Scene, TTL, work } from "./scene.ts";
 import type { ShareStep } from "./steps.ts";
