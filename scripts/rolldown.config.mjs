@@ -56,8 +56,8 @@ export const forNode = (commit) => ({
         },
         // The client of a real etcd needs no code of a member.
         { name: "etcd", test: /src.protocol.(etcd.|folders\.ts)/ },
-        // With `thread`, the application's thread loads no more than this.
-        { name: "node", test: /src.embed.(node|snapshot|thread)\.ts/ },
+        // With `thread`, the application's thread loads no more than this. That includes the static imports of the worker's file.
+        { name: "node", test: /src.(embed.(node|snapshot|thread)|transport.channel.port-listener)\.ts/ },
         // `saveSnapshot` verifies its file without the code of a member.
         { name: "snapshot-file", test: /src.(storage.snapshot-file|platform.node.checksum)\.ts/ },
         { name: "member", test: /src.embed.(autopilot|snapshot-storage)\.ts/ },
