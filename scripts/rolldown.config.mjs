@@ -26,8 +26,9 @@ const OWN_URL = 'require("node:url").pathToFileURL(typeof __filename === "string
 
 /**
  * The library, the testing kit, the command and the worker thread share their chunks. npm installs the `dependencies`.
- * msgpackr is bundled, because its extensions are global. Users get a fix of a bundled library only with our next release.
- * So no such library may parse untrusted input: msgpackr only encodes.
+ * msgpackr is bundled, because its extensions are global. So is x509: Yarn cannot load it, because it does not declare the peer
+ * dependency asn1js. Users get a fix of a bundled library only with our next release. So no such library may parse untrusted
+ * input: msgpackr only encodes, and x509 reads only the operator's own CA.
  */
 export const forNode = (commit) => ({
   input: ENTRIES,

@@ -42,7 +42,7 @@ it("works when installed by Yarn with its default settings", LONG_TIMEOUT, async
   const manifest = (await yarn("node", "-p", 'require.resolve("quorate/package.json")')).trim();
   const printed = await yarn("node", "program.mjs", join(dirname(manifest), "dist/cli/main.js"));
   expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
-  // This command's library is an ES module.
+  // This command's library has peer dependencies, which Yarn enforces.
   expect(await yarn("quorate", "certs", "init", "certs", "--hosts", "localhost")).toContain("ca.key");
 });
 

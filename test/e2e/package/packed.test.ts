@@ -43,7 +43,7 @@ const bundledCode = (): string =>
 it("has the licences of what it bundles, and loads each dependency", () => {
   const licences = readFileSync(join(project, "node_modules/quorate/dist/LICENSES.txt"), "utf8");
   const bundled = [...licences.matchAll(/^(\S+) \d+\.\d+\.\d+ \(/gm)].map(([, name]) => name!);
-  expect(bundled).toEqual(expect.arrayContaining(["msgpackr", "preact"]));
+  expect(bundled).toEqual(expect.arrayContaining(["@peculiar/x509", "msgpackr", "preact"]));
 
   const { dependencies } = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as { dependencies: object };
   const code = bundledCode();
