@@ -132,7 +132,9 @@ export class Churn {
     },
     "scale in": async () => {
       const fleet = this.#fleet;
-      for (let n = randomInt(this.#random, 1, 4); n > 0 && fleet.kept.length >= fleet.options.voters; n--) {
+      // Of two replicas with one name, only one may vote. So a copy is no successor for a third.
+      const names = (): number => new Set(fleet.kept.map(({ name }) => name)).size;
+      for (let n = randomInt(this.#random, 1, 4); n > 0 && names() >= fleet.options.voters; n--) {
         await this.#ready();
         await this.#retire(this.#anyPod());
       }
