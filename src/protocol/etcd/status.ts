@@ -133,6 +133,9 @@ const codeByStatus: Readonly<Record<number, ErrorCode>> = {
 /** etcd's Raft has not taken the write, usually because the leader is transferring its leadership. The status is `UNKNOWN`. */
 const PROPOSAL_DROPPED = "raft proposal dropped";
 
+/** etcd 3.4 sends this internal text for `OLD_AUTH_REVISION`, with the status `UNKNOWN`. */
+const INTERNAL_OLD_AUTH_REVISION = "auth: revision in header is old";
+
 /** Error codes by message prefix, for errors whose full message is not known here. */
 const CODE_BY_PREFIX: readonly (readonly [string, ErrorCode])[] = [
   [ERRORS.TIMEOUT.message, "TIMEOUT"],
@@ -174,6 +177,7 @@ const REJECTED_CODES: ReadonlySet<ErrorCode | undefined> = new Set<ErrorCode>([
 
 /** The message takes precedence over the status, because some of etcd's errors have the wrong status. */
 export function errorOf(code: number, received: string): StoreError {
+  if (received === INTERNAL_OLD_AUTH_REVISION) return errorOf(GRPC.INVALID_ARGUMENT, OLD_AUTH_REVISION);
   const message = received === GO_DEADLINE ? ERRORS.DEADLINE_EXCEEDED.message : received;
   const known = codeByMessage.get(message) ?? CODE_BY_PREFIX.find(([beginning]) => message.startsWith(beginning))?.[1];
   const isUnproposed = message === NEVER_PROPOSED || message === PROPOSAL_DROPPED;
