@@ -163,6 +163,13 @@ export const SERVER_BACKUP_MUTANTS: readonly Mutant[] = [
     "deploy-uploads",
   ),
   pilot(
+    "handover-before-listing",
+    "a leader that closes right after its election leaves its successor a snapshot to upload",
+    { in: "Shipping.isWantedAtOnce", find: " || !this.hasPosition", replace: "" },
+    "was just elected",
+    "deploy-uploads",
+  ),
+  pilot(
     "handover-waits-for-hung-upload",
     "a hanging upload keeps a closing leader from its transfer",
     { in: "Executor.#transfer", find: "isEarly && ", replace: "" },

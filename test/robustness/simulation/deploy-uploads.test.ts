@@ -154,7 +154,7 @@ describe("a leader that closes right after the restart of a follower", () => {
     await rig.start([follower]);
     await rig.until(() => replicas.get(follower).autopilot.member?.raftHost.soft.leader !== undefined, LIMIT_MS);
     await world.runFor(50);
-    return { rig, leader, raftHost, startedAt: world.clock.now() };
+    return { rig, leader, follower, raftHost, startedAt: world.clock.now() };
   }
 
   test.for([0, 1])("first uploads the log that its successor lacks (follower %i)", async (place) => {
@@ -162,6 +162,20 @@ describe("a leader that closes right after the restart of a follower", () => {
     await close(rig, [leader]);
     await rig.world.runFor(2 * INTERVAL_MS);
     expect(rig.replicas.allSnapshotUploads).toBe(0);
+  });
+
+  test("does so too if it was just elected, and has not listed the target yet", async () => {
+    const { rig, raftHost, follower } = await restarted(0, true);
+    const { world, replicas } = rig;
+    const next = followersOf(rig).find((host) => host !== follower)!;
+    const member = replicas.get(next).autopilot.member!;
+    await rig.until(() => !replicas.hangsNextLogUpload, LIMIT_MS);
+    // The wait is short, and must cover a listing too.
+    world.backupTarget.latencyMs = 5;
+    await world.settle(raftHost.transferLeadership([member.id]));
+    await close(rig, [next]);
+    await world.runFor(2 * INTERVAL_MS);
+    expect([replicas.leader, replicas.allSnapshotUploads]).toEqual([follower, 0]);
   });
 
   test("hands over within a second if that upload hangs", async () => {
