@@ -22,13 +22,16 @@ export class RevisionList {
   /** Where a record is in its buffer. The length is 0 if `#records` has the record itself. */
   readonly #offsets = new Column();
   readonly #lengths = new Column();
+  #hasLarge = false;
+  /** The length of all records. A pass over them would block the event loop after a large delete. */
+  bytes: number = 0;
 
   get length(): number {
     return this.#records.length;
   }
 
   get largeRecords(): LargeRecord[] {
-    return this.#records.filter((record) => record instanceof LargeRecord);
+    return this.#hasLarge ? this.#records.filter((record) => record instanceof LargeRecord) : [];
   }
 
   /** Adds a revision, which must be higher than all others. */
@@ -38,6 +41,8 @@ export class RevisionList {
       fail("state", `revision ${main}.${sub} after ${this.#mains[last]}.${this.#subs.get(last)}`);
     }
     this.#mains.push(main);
+    this.bytes += record.length;
+    this.#hasLarge ||= record instanceof LargeRecord;
     this.#subs.set(last + 1, sub);
     const isPlace = sub >= LARGE_WRITE && record instanceof Uint8Array && record.length > 0;
     this.#records.push(isPlace ? record.buffer : record);
@@ -75,7 +80,8 @@ export class RevisionList {
     return new Uint8Array(record as ArrayBufferLike, this.#offsets.get(position), length);
   }
 
-  replace(position: number, record: RevisionRecord): void {
+  replace(position: number, record: Uint8Array): void {
+    this.bytes += record.length - this.recordAt(position).length;
     this.#records[position] = record;
     this.#lengths.set(position, 0);
   }

@@ -16,11 +16,12 @@ import { ABSENT } from "./value-cache.ts";
 import { type Pace, ValueUpkeep } from "./value-upkeep.ts";
 
 /**
- * How many bytes a flush handles before it yields to the event loop: a few hundred microseconds. A record that is not
- * in a block counts `RECORD_COST_BYTES` more.
+ * How many bytes a flush handles before it yields to the event loop: a few hundred microseconds. A revision counts
+ * `REVISION_COST_BYTES` more, and another record `RECORD_COST_BYTES`.
  */
 const SLICE_BYTES = 256 << 10;
 const RECORD_COST_BYTES: number = SLICE_BYTES / 100;
+const REVISION_COST_BYTES: number = SLICE_BYTES / 2_048;
 
 /** The writes of a flush. Records have headroom for their checksums. `ABSENT` means "delete". */
 export class BufferedWrites {
@@ -138,7 +139,7 @@ export class Flush {
       this.#inventory.space.add(main, REVISION_KEY_BYTES + stored.length);
       this.#grown.revisions += 1;
       this.#grown.revisionBytes += REVISION_KEY_BYTES + record.length;
-      if (this.#endsSlice(record.length)) await this.#writer.yieldToEventLoop();
+      if (this.#endsSlice(REVISION_COST_BYTES + record.length)) await this.#writer.yieldToEventLoop();
     }
     this.#packer.end();
   }

@@ -127,8 +127,7 @@ export class ValueCache {
 
   /** Adds the records of a flush, which replace older ones. May keep `block` itself, and append to it later. */
   addFlushed(values: ReadonlyMap<string, Uint8Array>, block: RevisionList): void {
-    let bytes = 0;
-    for (let place = 0; place < block.length; place++) bytes += weightOf(block.recordAt(place));
+    const bytes = block.bytes + OVERHEAD_BYTES * block.length;
     this.#budget.written(bytes);
     if (block.length > 0) {
       let segment = this.#activeSegment();
