@@ -97,7 +97,7 @@ class StoreHash {
   }
 
   /** Hashes the records from `order[from]` on. Returns where the next slice begins. */
-  addSlice(order: readonly number[], from: number): number {
+  addSlice(order: ArrayLike<number>, from: number): number {
     const { mains, subs } = this.found;
     let done = from;
     for (let bytes = 0; done < order.length && this.#budget.left > 0 && bytes < SLICE_BYTES; done++) {

@@ -25,7 +25,7 @@ class PageSort {
   readonly #sign: 1 | -1;
   readonly #budget: Budget;
   readonly #rows: Int32Array;
-  readonly #positions: number[] = [];
+  #count = 0;
   readonly #ranks: number[] = [];
   /** The length of the prefix that all values share. */
   #shared = Infinity;
@@ -39,30 +39,30 @@ class PageSort {
   }
 
   /** Sorts by a number for each key-value. A sort by value compares the values themselves only if their numbers are equal. */
-  *order(): Slices<readonly number[]> {
+  *order(): Slices<Uint32Array> {
     const [budget, ranks] = [this.#budget, this.#ranks];
     for (let page = 0; page < this.#pages.length; page++) {
       this.#addRows(page);
       if (budget.left <= 0) yield;
     }
-    const { length } = this.#positions;
+    const length = this.#count;
     while (ranks.length < length) {
       if (ranks.push(this.#rankOf(ranks.length)) % POSITIONS_PER_STEP === 0 && --budget.left <= 0) yield;
     }
-    const order = yield* radixSort(ranks, this.#positions, budget);
+    const order = yield* radixSort(length, [ranks], budget);
     if (this.#target !== "value") return order;
     for (let from = 0, end = 1; end <= length; end++) {
       if (end % POSITIONS_PER_STEP === 0 && --budget.left <= 0) yield;
       if (end < length && ranks[order[end]!] === ranks[order[from]!]) continue;
       if (end - from > 1) {
-        for (const at of yield* sortInSlices(order.slice(from, end), this.#compare, budget, 1)) order[from++] = at;
+        order.set(yield* sortInSlices(Array.from(order.subarray(from, end)), this.#compare, budget, 1), from);
       }
       from = end;
     }
     return order;
   }
 
-  *pages(order: readonly number[]): Generator<Page, void, undefined> {
+  *pages(order: Uint32Array): Generator<Page, void, undefined> {
     const rows = this.#rows;
     const writer = new PageWriter();
     for (let i = 0; i < order.length; i++) {
@@ -77,7 +77,7 @@ class PageSort {
     const [rows, target] = [this.#rows, this.#target];
     const first = this.#pages[0]!;
     for (const kv = new PageCursor(this.#pages[page]!); kv.next();) {
-      const row = ROW * (this.#positions.push(this.#positions.length) - 1);
+      const row = ROW * this.#count++;
       rows[row + PAGE] = page;
       rows[row + START] = kv.start;
       rows[row + END] = kv.end;

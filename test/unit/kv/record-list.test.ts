@@ -1,6 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
-import { RecordList } from "../../../src/kv/record-list.ts";
+import { RecordList, radixSort } from "../../../src/kv/record-list.ts";
 import { type Budget, runSlice, type Slices } from "../../../src/kv/time-slicing.ts";
 import type { RangeRequest, Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult } from "../../../src/protocol/responses.ts";
@@ -23,7 +23,9 @@ test("orders any revisions, in slices of any size", async () => {
       const list = new RecordList();
       for (const [main, sub] of all) list.add(main, sub, 1);
       const { result } = finish((budget) => list.storedOrder(budget), steps);
-      expect(result).toEqual([...all.keys()].sort((a, b) => all[a]![0] - all[b]![0] || all[a]![1] - all[b]![1]));
+      expect(Array.from(result)).toEqual(
+        [...all.keys()].sort((a, b) => all[a]![0] - all[b]![0] || all[a]![1] - all[b]![1]),
+      );
     }),
   );
 });
@@ -32,6 +34,26 @@ test("a long sort yields", () => {
   const list = new RecordList();
   for (let i = 0; i < 50_000; i++) list.add((i * 7_919) % 50_000, 0, 1);
   expect(finish((budget) => list.storedOrder(budget), 1_000).slices).toBeGreaterThan(2);
+});
+
+test("no slice of a sort passes over all its numbers", () => {
+  const LENGTH = 20_000;
+  let reads = 0;
+  const numbers = new Proxy(
+    Array.from({ length: LENGTH }, (_, i) => (i * 7_919) % LENGTH),
+    {
+      get(all, at) {
+        reads += 1;
+        return Reflect.get(all, at);
+      },
+    },
+  );
+  const budget = { left: 0 };
+  const work = radixSort(LENGTH, [numbers], budget);
+  for (let isDone = false; !isDone; reads = 0) {
+    isDone = runSlice(work, budget, 10) !== undefined;
+    expect(reads).toBeLessThan(LENGTH / 4);
+  }
 });
 
 describe("keys that were written in scattered order", () => {
