@@ -19,7 +19,7 @@ export interface ResultTransfer {
 
 type ListPage = readonly [list: number, page: Page];
 /** Some pages are written only when they are sent, so a whole window at once would block the event loop. */
-const BYTES_PER_ITERATION = 1 << 20;
+const BYTES_PER_ITERATION = 512 << 10;
 
 /** Sends results one after the other. A page occupies the window with its `size`, until the receiver returns credit. */
 export class ResultWindow {
