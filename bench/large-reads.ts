@@ -1,9 +1,11 @@
 /**
- * `node bench/large-reads.ts`: for each form of a large read, the longest iteration of the event loop, and the CPU time.
- * Member and client share this process, so an iteration has the work of both. It counts the thread's CPU time, which
- * depends little on other processes. The figures are medians of the rounds after a warm-up.
+ * `node bench/large-reads.ts`: for each form of a large read, the longest iteration of the event loop, the longest one
+ * without a garbage collection, and the CPU time. Member and client share this process, so an iteration has the work of
+ * both. It counts the thread's CPU time, which depends little on other processes. The figures are medians of the rounds
+ * after a warm-up.
  */
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import Table from "cli-table3";
 import { flags } from "../scripts/arguments.ts";
 import type * as Quorate from "../src/index.ts";
@@ -87,23 +89,37 @@ const FORMS: Record<string, (client: Quorate.Client) => Promise<readonly Quorate
 const read = (kv: Quorate.StoredKeyValue): number => kv.keyText().length + kv.text().length;
 const msOf = ({ user, system }: NodeJS.CpuUsage): number => (user + system) / 1_000;
 
-async function measure(run: () => Promise<readonly Quorate.StoredKeyValue[]>): Promise<[number, number]> {
+async function measure(run: () => Promise<readonly Quorate.StoredKeyValue[]>): Promise<number[]> {
+  const collectedAt: number[] = [];
+  const observer = new PerformanceObserver((list) => collectedAt.push(...list.getEntries().map((gc) => gc.startTime)));
+  observer.observe({ type: "gc" });
   const before = msOf(process.cpuUsage());
-  let [longest, last] = [0, msOf(process.threadCpuUsage())];
-  const sample = (): void => {
-    const now = msOf(process.threadCpuUsage());
-    [longest, last] = [Math.max(longest, now - last), now];
-  };
+  const samples: { readonly at: number; readonly cpuMs: number }[] = [];
+  const sample = (): void => void samples.push({ at: performance.now(), cpuMs: msOf(process.threadCpuUsage()) });
+  sample();
   const timer = setInterval(sample, 1);
   const kvs = await run().finally(() => clearInterval(timer));
   sample();
   kvs.forEach(read);
-  return [longest, msOf(process.cpuUsage()) - before];
+  const cpuMs = msOf(process.cpuUsage()) - before;
+  // Node.js reports a collection in a later iteration.
+  await setImmediate();
+  collectedAt.push(...observer.takeRecords().map((gc) => gc.startTime));
+  observer.disconnect();
+  const iterations = samples.slice(1).map((end, i) => ({
+    ms: end.cpuMs - samples[i]!.cpuMs,
+    hasGc: collectedAt.some((at) => at >= samples[i]!.at && at < end.at),
+  }));
+  const longest = (some: typeof iterations): number => Math.max(0, ...some.map(({ ms }) => ms));
+  return [longest(iterations), longest(iterations.filter(({ hasGc }) => !hasGc)), cpuMs];
 }
 
 await fill();
 const interfaces = values.interfaces.split(",");
-const table = new Table({ head: ["longest iteration / CPU, ms", ...interfaces], style: { head: [], compact: true } });
+const table = new Table({
+  head: ["longest / without GC / CPU, ms", ...interfaces],
+  style: { head: [], compact: true },
+});
 for (const form of values.forms?.split(",") ?? Object.keys(FORMS)) {
   const cells: string[] = [];
   for (const name of interfaces) {
@@ -113,13 +129,13 @@ for (const form of values.forms?.split(",") ?? Object.keys(FORMS)) {
       timeoutMs,
     } as const;
     await using client = name === "embedded" ? node.client() : await connect(remote);
-    const rounds: [number, number][] = [];
+    const rounds: number[][] = [];
     for (let round = -2; round < ROUNDS; round++) {
       const figures = await measure(() => FORMS[form]!(client));
       if (round >= 0) rounds.push(figures);
       if (form === "delete") await fill();
     }
-    cells.push([0, 1].map((i) => Math.round(median(rounds.map((figures) => figures[i]!)))).join(" / "));
+    cells.push([0, 1, 2].map((i) => Math.round(median(rounds.map((figures) => figures[i]!)))).join(" / "));
   }
   table.push([form, ...cells]);
 }
