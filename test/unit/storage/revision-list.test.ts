@@ -1,5 +1,6 @@
 import * as fc from "fast-check";
 import { describe, expect, test } from "vitest";
+import { LargeRecord } from "../../../src/base/large-record.ts";
 import { type RecordName, RevisionList, revisionKey, revisionName } from "../../../src/storage/revision-list.ts";
 import { ABSENT } from "../../../src/storage/value-cache.ts";
 import { retainedBy } from "../../support/memory.ts";
@@ -51,6 +52,20 @@ describe("RevisionList", () => {
       }),
       { seed, numRuns: 100 },
     );
+  });
+
+  test("knows its bytes and its large records, after a large write, a drop and a merge", () => {
+    const [list, merged] = [new RevisionList(), new RevisionList()];
+    const large = new LargeRecord(new Uint8Array(30), new Uint8Array(2_000), 0);
+    const memory = new Uint8Array(100);
+    for (let sub = 0; sub < 2_000; sub++) list.push(2, sub, memory.subarray(1, 11));
+    expect([list.bytes, list.largeRecords]).toEqual([20_000, []]);
+    list.push(3, 0, large);
+    list.push(4, 0, memory);
+    // The list keeps the first record itself, and only the place of the second.
+    for (const position of [0, 1_999]) list.replace(position, ABSENT);
+    merged.append(list);
+    for (const each of [list, merged]) expect([each.bytes, each.largeRecords]).toEqual([19_980 + 2_030 + 100, [large]]);
   });
 
   test("a revision that is not above the last violates an invariant", () => {

@@ -76,6 +76,13 @@ describe("ValueCache", () => {
   });
 });
 
+test("a flush whose records exceed the budget is not cached", () => {
+  const [cache, block] = [new ValueCache(120_000), new RevisionList()];
+  for (let sub = 0; sub < 10; sub++) block.push(2, sub, new Uint8Array(20_000));
+  cache.addFlushed(new Map(), block);
+  expect(cache.getRevision(2, 0)).toBeUndefined();
+});
+
 test("flushed values take little memory, until readers miss values", () => {
   const cache = new ValueCache(120_000);
   const all = Array.from({ length: 900 }, (_, n) => n);
