@@ -293,6 +293,36 @@ describe("a ConfigWatcher under faults", () => {
     await stage.settle(config.close());
   });
 
+  test("shows thousands of values together, if it reads them again after a compaction", async () => {
+    const stage = await Stage.open(443);
+    const { client } = await stage.client();
+    const watching = await stage.client();
+    const sizes = new Set<number>();
+    let current: ReadonlyMap<string, unknown> = new Map();
+    const validate = (value: unknown): unknown => {
+      sizes.add(current.size);
+      return value;
+    };
+    const config = await stage.settle(ConfigWatcher.open(watching.client, "many/", validate, { prefix: true }));
+    current = config.current;
+    watching.host.pause();
+    stage.world.network.crash("client1");
+    for (let at = 0; at < 1_500; at += 100) {
+      const puts = Array.from({ length: 100 }, (_, i) => op.put(`many/${at + i}`, "1"));
+      await stage.settle(
+        client
+          .txn()
+          .then(...puts)
+          .commit(),
+      );
+    }
+    await stage.settle(client.compact((await stage.settle(client.get("many/0"))).header.revision));
+    watching.host.resume();
+    expect(await stage.world.until(() => current.size === 1_500, 10_000)).toBe(true);
+    expect([...sizes]).toEqual([0]);
+    await stage.settle(config.close());
+  });
+
   test("drops a value whose deletion it missed, even if an invalid value followed", async () => {
     const stage = await Stage.open(442);
     const { client } = await stage.client();
