@@ -88,24 +88,31 @@ test("clients of both releases share a rate limit", { timeout: 3 * MINUTES }, as
 
 /**
  * Adds and runs jobs. An add and a run each commit a key that is named like the job's data.
- * Every third job fails at first.
+ * Every third job fails at first. A replica keeps eight of its jobs in the queue, and each run takes a round trip before its commit.
  */
 const REPLICA = `
-  const { setTimeout: sleep } = await import("node:timers/promises");
   await using client = await connect({ endpoints: given.url, timeoutMs: 60_000 });
   const [queue, stop] = [new Queue(client, "q"), new AbortController()];
   process.on("SIGTERM", () => stop.abort());
   const run = async ({ data, attempt, commit }) => {
-    await sleep(20);
+    await client.get(data.key);
     if (attempt === 1 && data.n % 3 === 0) throw new Error("boom");
     await commit([op.put(data.key, given.name)]);
   };
   console.log("started");
   const working = queue.work(run, { concurrency: 4, backoffMs: 20, ttl: 2, signal: stop.signal });
-  for (let n = 0; !stop.signal.aborted && !given.onlyWorks; n++, await sleep(40)) {
+  let added = 0;
+  async function add() {
+    const n = added++;
     const id = given.name + "/" + String(n).padStart(6, "0");
     const options = [{}, { id }, { id, delayMs: 50 }, given.hasGroups ? { group: given.name } : {}][n % 4];
     await client.txn().then(op.put("added/" + id, options.group ?? ""), queue.op.add({ n, key: "done/" + id }, options)).commit();
+  }
+  if (!given.onlyWorks) {
+    while (added < 8) await add();
+    await using done = client.watch("done/" + given.name + "/", { prefix: true, startRevision: 1 });
+    void working.then(() => done.close());
+    for await (const { events } of done) for (const _ of events) await add();
   }
   await working;`;
 
