@@ -24,11 +24,8 @@ export function wholeNumber(min: number, max: number = Number.MAX_SAFE_INTEGER):
   return (text) => {
     const value = Number(text);
     if (!/^-?[0-9]+$/.test(text) || !Number.isSafeInteger(value) || value < min || value > max) {
-      throw new InvalidArgumentError(
-        max === Number.MAX_SAFE_INTEGER
-          ? `Expected an integer of at least ${min}.`
-          : `Expected an integer from ${min} to ${max}.`,
-      );
+      if (max < Number.MAX_SAFE_INTEGER) throw new InvalidArgumentError(`Expected an integer from ${min} to ${max}.`);
+      throw new InvalidArgumentError(`Expected an integer${min > -max ? ` of at least ${min}` : ""}.`);
     }
     return value;
   };

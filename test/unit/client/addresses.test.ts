@@ -15,6 +15,17 @@ test.each([
   expect(endpointUrl(endpoint)).toBe(url);
 });
 
+test("a port alone is refused, because a URL would take it for an IP address", async () => {
+  expect(() => endpointUrl("7400")).toThrow("write 127.0.0.1:7400");
+  await expect(connect({ endpoints: "7400" })).rejects.toMatchObject({ code: "BAD_CONFIG" });
+});
+
+test("an endpoint that is no text is named", async () => {
+  await expect(connect({ endpoints: ["127.0.0.1:1", undefined!] })).rejects.toThrow(
+    "endpoints[1] must be an address, not undefined",
+  );
+});
+
 test("connect reads QUORATE_ENDPOINTS, and an empty one counts as unset", async () => {
   onTestFinished(() => void vi.unstubAllEnvs());
   await using node = await Node.open({ listenClientUrl: "ws://127.0.0.1:0" });

@@ -220,6 +220,17 @@ describe("a missing client argument", () => {
     }
   });
 
+  test("a call in place of an operation is reported, and `await` is not advised", async () => {
+    const client = (await openNode()).client();
+    const stray = client.put("a", "1");
+    const committed = client
+      .txn()
+      .then(stray as never)
+      .commit();
+    await expect(committed).rejects.toThrow(/then\[0\] is a promise, so its call runs outside the transaction.*`op`/);
+    await stray;
+  });
+
   test("a missing `await` is reported", async () => {
     const client = (await openNode()).client();
     const coming = Promise.resolve(client) as unknown as quorate.Client;
