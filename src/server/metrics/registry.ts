@@ -37,6 +37,7 @@ export interface MetricSources {
   readonly passwords: Passwords;
   readonly snapshots: SnapshotSessions;
   readonly backups: Backups | undefined;
+  readonly expiryDelay: { readonly failedWrites: number };
   readonly corruptionCheck: { readonly hasMismatch: boolean };
   /** The next two are from the last sample. */
   readonly process: ProcessStats;
@@ -328,7 +329,11 @@ const PROMETHEUS_ONLY: readonly MetricDefinition<Value>[] = [
     "leader changes seen, including transfers, and the same leader after a time without one",
     ({ status }) => status.leaderChanges,
   ),
-  counter("etcd_server_proposals_failed_total", "failed proposals", "proposalsFailed"),
+  counter(
+    "etcd_server_proposals_failed_total",
+    "failed proposals",
+    ({ counts, expiryDelay }) => counts.proposalsFailed + expiryDelay.failedWrites,
+  ),
   counter("etcd_mvcc_put_total", "puts applied", "puts"),
   counter("etcd_mvcc_delete_total", "deletes applied", "deletes"),
   counter("etcd_mvcc_txn_total", "txns applied", "txns"),

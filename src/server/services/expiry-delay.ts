@@ -6,7 +6,7 @@ import { StoreError } from "../../base/errors.ts";
 import { NO_LEASE } from "../../base/ids.ts";
 import type { Waiter } from "../../base/waiter.ts";
 import { type Clock, sleep, type Timer } from "../../platform/clock.ts";
-import { failsWithoutLeader } from "../../protocol/request-table.ts";
+import { failsWithoutLeader, isRead } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { SoftState } from "../../raft/ready.ts";
 import type { RaftHostObserver } from "../../raft-host/observer.ts";
@@ -43,6 +43,8 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   #isAsking = false;
   /** Set while this member has no leader. */
   #outage: Timer | undefined;
+  /** Writes that have failed while they were held. They count as failed proposals, so that etcd's alert fires in an outage. */
+  failedWrites: number = 0;
 
   constructor(options: ExpiryDelayOptions) {
     this.#options = options;
@@ -84,10 +86,11 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   }
 
   /** A held request fails as one that waits for a leader does. */
-  hold(_request: Request, call: Call, waiter: Waiter<void>): void {
+  hold(request: Request, call: Call, waiter: Waiter<void>): void {
     this.#held.hold({ ...call, callerDeadline: call.deadline }, () => this.#waiting === undefined, {
       resolve: () => waiter.resolve(),
       reject: (error) => {
+        if (!isRead(request)) this.failedWrites += 1;
         const isLate = StoreError.is(error, "DEADLINE_EXCEEDED");
         waiter.reject(isLate ? new StoreError("TIMEOUT", { outcome: "rejected", cause: error }) : error);
       },

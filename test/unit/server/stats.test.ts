@@ -64,6 +64,21 @@ test("a network disk of unlimited size does not break a member's stats", async (
   for (const { now } of members) expect(now!.diskBytes).toBeGreaterThan(8e15);
 });
 
+test.each([0, 60_000])("writes that fail %i ms after the loss of the quorum count as failed proposals", async (ms) => {
+  const cluster = new Cluster();
+  await cluster.open({});
+  const failed = async (): Promise<number> =>
+    Number(/^etcd_server_proposals_failed_total (\d+)/m.exec((await cluster.pages()).get("n1")!)![1]);
+  for (const name of ["n2", "n3"]) cluster.kill(name);
+  await cluster.world.runFor(ms);
+  const before = await failed();
+  for (const key of ["a", "b", "c"]) cluster.put(key);
+  cluster.send({ kind: "range", key: Uint8Array.of(1) });
+  await cluster.world.runFor(6_000);
+  expect((await failed()) - before).toBe(3);
+  cluster.kill("n1");
+});
+
 test("the sample ring keeps one hour", () => {
   const ring = new SampleRing();
   expect(ring.newest(5)).toEqual([]);
