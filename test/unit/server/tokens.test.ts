@@ -173,15 +173,19 @@ test("members with too many keys end up with the same ones", async () => {
 
 test("first logins on all members at once, under message faults and a crash, lose no token", async () => {
   for (let run = 0; run < budget(5, 200); run++) {
-    const { c, member, acceptedBy, restart } = await withAuthentication(3, undefined, testSeed() + run);
+    const { c, member, acceptedBy } = await withAuthentication(3, undefined, testSeed() + run);
     c.cluster.setLinkFaults({ loss: 0.3, duplicate: 0.2, reorder: 0.3, delayMs: 50 });
     const logins = c.cluster.names.map(async (name, i) => {
       await sleep(c.world.clock, (i * run * 7) % 40);
       return member(name).handle({ kind: "authenticate", ...ROOT }, CALL);
     });
     const responses = await c.settle(Promise.all(logins));
-    await restart([c.cluster.names[run % 3]!]);
+    c.cluster.kill(c.cluster.names[run % 3]!, "power loss");
+    c.cluster.start(c.cluster.names[run % 3]!);
+    // Most runs elect a leader under the faults. But while a third of the messages is lost, no time is enough for all runs.
+    await c.cluster.ready();
     c.cluster.setLinkFaults(undefined);
+    await c.ready();
     await c.world.runFor(10_000);
     for (const { result } of responses)
       expect(result.kind === "authenticate" && acceptedBy(result.token), `run ${run}`).toEqual(c.cluster.names);
