@@ -339,6 +339,23 @@ const watchFromCompacted: fc.Arbitrary<Operation> = fc
     return { run: (pair) => compact.run(pair).then(() => watch.run(pair)) };
   });
 
+/** By chance alone, thousands of operations may pass before a watch with `prevKv` sees a key that had a value. */
+const watchOfOverwrite: fc.Arbitrary<Operation> = fc
+  .record({ create: watchCreate, put, isDeleted: fc.boolean() })
+  .map(({ create, put, isDeleted }) => {
+    const { key } = put;
+    const steps = [
+      new Call({ kind: "put", key, value: bytes("old") }),
+      new OnWatchStream({ kind: "create", ...create, key, prevKv: true }),
+      new Call(isDeleted ? { kind: "deleteRange", key } : put),
+    ];
+    return {
+      async run(pair) {
+        for (const step of steps) await step.run(pair);
+      },
+    };
+  });
+
 const request: fc.Arbitrary<CallRequest> = fc.oneof(
   // If a difference only needs another revision, any request shrinks to a put.
   { withCrossShrink: true },
@@ -362,6 +379,7 @@ const watchingStep: fc.Arbitrary<Operation> = fc.oneof(
   { weight: 16, arbitrary: callStep },
   { weight: 3, arbitrary: watchStep },
   { weight: 1, arbitrary: watchFromCompacted },
+  { weight: 1, arbitrary: watchOfOverwrite },
 );
 
 /** Longer programs cover more, shorter ones shrink faster. */
