@@ -107,7 +107,9 @@ export class GroupService {
     this.#require(id === data.id && group === data.group, `${id} of ${group} has the data of ${data.id}`);
     const kind = this.#started.has(data.number) && data.kind !== "fails" ? "commits" : data.kind;
     this.#started.add(data.number);
-    await sleep(clock, kind === "times out" ? 1.5 * TIMEOUT_MS : 100 * random.next());
+    // In two steps, because a real timer that is late lets one pass that is on time. The timeout would then not have fired yet.
+    for (const ms of kind === "times out" ? [TIMEOUT_MS, TIMEOUT_MS / 2] : [100 * random.next()])
+      await sleep(clock, ms);
     if (kind === "throws") throw new Error("once");
     if (kind === "postpones") throw new JobError("later", { retryAfterMs: 200 });
     if (kind === "fails") throw new JobError("never", { retry: false });
