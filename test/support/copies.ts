@@ -27,7 +27,8 @@ export function copyOf(rig: Rig) {
   return {
     replicas,
     reasons,
-    start: () => world.settle(Promise.all(hosts.map((host, i) => replicas.start(host, { name: names[i]! })))),
+    start: (some: readonly string[] = names) =>
+      world.settle(Promise.all(some.map((name) => replicas.start(`copy-${name}`, { name })))),
     crash: () => {
       for (const host of hosts) replicas.kill(host, "power loss");
     },

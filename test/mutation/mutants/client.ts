@@ -133,7 +133,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   concurrency(
     "fence-nested",
     "the fence of a nested transaction is always false in another namespace",
-    { in: "resolveKeys", find: 'op.kind === "txn"', replace: "false" },
+    { in: "resolveKeys", find: "resolveKeys(prefix, op, depth + 1)", replace: "op" },
     "namespace-fence",
     "works in each namespace",
   ),

@@ -442,7 +442,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   underFaults("starts-after-stop", "a stopped worker starts a job", {
     in: "QueueWorker.#runClaimed",
     find: "this.#context.ended === undefined &&",
-    replace: "",
+    replace: "(this.#context.ended === undefined || this.#freePlaces > 0) &&",
   }),
   worker(
     "stop-hangs",

@@ -74,6 +74,7 @@ describe("keys that were written in scattered order", () => {
   test.each<[string, Request, readonly string[]]>([
     ["a range", ALL, NAMES],
     ["a descending range", { ...ALL, sortOrder: "descend" }, [...NAMES].reverse()],
+    ["a sort with a limit", { ...ALL, sortOrder: "descend", limit: KEYS }, [...NAMES].reverse()],
     ["a sort by value", { ...ALL, sortOrder: "ascend", sortTarget: "value" }, NAMES],
     ["a transaction", { kind: "txn", compare: [], success: [ALL], failure: [] }, NAMES],
     ["a delete", { ...ALL, kind: "deleteRange", prevKv: true }, NAMES],
