@@ -41,8 +41,14 @@ export function fastDirectory(): string {
 
 /** Everything at and below `path` that another user could read, list or change. */
 export function exposedPaths(path: string, from: string = path): string[] {
-  const { mode } = lstatSync(path);
-  const own = (mode & 0o077) === 0 ? [] : [`${relative(from, path) || "."} ${(mode & 0o777).toString(8)}`];
-  const isDirectory = (mode & 0o040000) !== 0;
-  return own.concat(isDirectory ? readdirSync(path).flatMap((name) => exposedPaths(join(path, name), from)) : []);
+  try {
+    const { mode } = lstatSync(path);
+    const own = (mode & 0o077) === 0 ? [] : [`${relative(from, path) || "."} ${(mode & 0o777).toString(8)}`];
+    const isDirectory = (mode & 0o040000) !== 0;
+    return own.concat(isDirectory ? readdirSync(path).flatMap((name) => exposedPaths(join(path, name), from)) : []);
+  } catch (error) {
+    // A running member renames and deletes files.
+    if (path !== from && (error as NodeJS.ErrnoException).code === "ENOENT") return [];
+    throw error;
+  }
 }
