@@ -193,7 +193,7 @@ test.skipIf(!hasPromtool)("QuorateFileDescriptorsLow and QuorateEventLoopLag fir
       await new Promise((resolve) => setTimeout(resolve));
     }
     // Of all other parts of a member, the page shows nothing.
-    const known = { [Symbol.toPrimitive]: () => "", [Symbol.iterator]: () => [].values(), map: () => [], flatMap: () => [] };
+    const known = { [Symbol.toPrimitive]: (hint) => (hint === "string" ? "" : 0), [Symbol.iterator]: () => [].values(), map: () => [], flatMap: () => [] };
     const nothing = new Proxy(() => nothing, { get: (_, name) => known[name] ?? nothing });
     const member = new Proxy({ process: metrics.process(), autopilot: { status() {} } }, { get: (of, name) => of[name] ?? nothing });
     process.stdout.write(await metrics.render(() => renderMetrics(member)), () => process.exit());`;
