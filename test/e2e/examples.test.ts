@@ -114,7 +114,7 @@ test("leader-election.ts", { timeout: 300_000 }, async () => {
   expect(a.stdout).toBe("a leads\na leads no more\na leads\na leads no more\n");
 });
 
-test("shop.ts, as real processes of which two are killed", { timeout: 300_000 }, async () => {
+test("shop.ts, as real processes of which two are killed", { tags: ["nightly"], timeout: 300_000 }, async () => {
   const { client, env } = await member();
   await client.put("config/limits", '{ "ordersPerMinute": 1000 }');
   const port = await freeBlock(2);

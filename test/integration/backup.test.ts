@@ -20,6 +20,7 @@ import {
 } from "../../src/index.ts";
 import { silent } from "../../src/platform/log.ts";
 import { fileTarget } from "../../src/platform/node/targets/file.ts";
+import { budget } from "../support/budget.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
@@ -99,7 +100,7 @@ test.each([false, true])("one process on a disposable disk keeps its data (threa
   }
 });
 
-test.each([false, true])("after a crash, it waits for recover() (thread: %s)", async (thread) => {
+test.each(budget([true], [false, true]))("after a crash, it waits for recover() (thread: %s)", async (thread) => {
   const root = temporaryDir();
   const url = `file:${root}/target`;
   await using first = await Node.open({ backup: { url, intervalMs: 50 } });
@@ -137,6 +138,7 @@ test.each(["the directory", "its files"])(
 
 test.each(["a clean stop", "a crash"])(
   "the advice for a directory that is corrupt after %s ends with the data",
+  { tags: ["nightly"] },
   async (how) => {
     const root = temporaryDir();
     const [original, copy] = [join(root, "original"), join(root, "copy")];
@@ -261,7 +263,9 @@ test.each([false, true])("a stop says so if its writes are in no backup (thread:
   expect(await next.client().getText("key")).toBe("1");
 });
 
-test("a seal and a recovery go on with the data of a member that has started from a checkpoint", async () => {
+test("a seal and a recovery go on with the data of a member that has started from a checkpoint", {
+  tags: ["nightly"],
+}, async () => {
   const root = temporaryDir();
   const messages: string[] = [];
   const record = (_: object, message: string): void => void messages.push(message);
@@ -303,7 +307,9 @@ async function rootToken(node: Node): Promise<string> {
   return (await own.request({ kind: "authenticate", name: "root", password: "password" })).result.token;
 }
 
-test("with a secret, a token outlives a seal, but not a recovery, which may lose its user", async () => {
+test("with a secret, a token outlives a seal, but not a recovery, which may lose its user", {
+  tags: ["nightly"],
+}, async () => {
   const root = temporaryDir();
   const open = (target: string) =>
     openNode({ secret: "secret", backup: { url: `file:${root}/${target}`, intervalMs: 50 } });
@@ -333,7 +339,7 @@ test("without a secret, a token outlives a seal in the data directory, and the b
   expect(await statusWith(token, await open(undefined))).toBe(401);
 });
 
-test("a second restore of one backup gives no fencing token again", async () => {
+test("a second restore of one backup gives no fencing token again", { tags: ["nightly"] }, async () => {
   const root = temporaryDir();
   const url = `file:${root}/target`;
   await using node = await Node.open({ backup: { url, intervalMs: 50 } });

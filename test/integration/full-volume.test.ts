@@ -55,6 +55,7 @@ async function countOf(node: Node): Promise<number> {
 }
 
 test("slow snapshots end before they fill the volume, no write fails, and the member starts again", {
+  tags: ["nightly"],
   timeout: 600_000,
 }, async ({ skip }) => {
   const { options, leaveFree } = mountVolume(skip);

@@ -141,7 +141,9 @@ describe("node.close()", () => {
     },
   );
 
-  test("a replica in a thread tells the leader that a function runs, so the seal waits", async () => {
+  test("a replica in a thread tells the leader that a function runs, so the seal waits", {
+    tags: ["nightly"],
+  }, async () => {
     const backup = { url: `file:${temporaryDir()}` };
     // Requests drain for a quarter of this time. For a function, the seal waits a second longer.
     const closeTimeoutMs = 8_000;

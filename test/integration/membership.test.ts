@@ -78,7 +78,9 @@ async function rejection(opening: Promise<Node>): Promise<string> {
   return StoreError.is(error) ? `${error.code} ${error.message}` : String(error);
 }
 
-test("a member list updated after `member add` starts the old members and the new one, also after restarts", async () => {
+test("a member list updated after `member add` starts the old members and the new one, also after restarts", {
+  tags: ["nightly"],
+}, async () => {
   const cluster = await PlannedCluster.plan(3);
   const [first] = await cluster.begin(2);
   await cluster.add(first!, "n3");

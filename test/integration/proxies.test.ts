@@ -1,7 +1,7 @@
 /**
  * Members behind a reverse proxy or a load balancer.
  *
- * @module-tag slow
+ * @module-tag nightly
  */
 import { createServer, request, type Server } from "node:http";
 import { connect as connectHttp2 } from "node:http2";

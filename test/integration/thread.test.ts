@@ -254,7 +254,9 @@ test.for([
   },
 );
 
-test("messages that Node.js sends from a worker disturb neither a member nor the check of a password", async () => {
+test("messages that Node.js sends from a worker disturb neither a member nor the check of a password", {
+  tags: ["nightly"],
+}, async () => {
   const root = temporaryDir();
   const preload = `--require "${resolve("test/support/observe-threads.cjs")}"`;
   const setUp = `export FOREIGN_MESSAGES=1 EVENTS='${join(root, "events")}' NODE_OPTIONS='${preload}'`;
@@ -263,7 +265,7 @@ test("messages that Node.js sends from a worker disturb neither a member nor the
   expect(JSON.parse(end.stdout)).toMatchObject({ matches: [false, true], value: "value" });
 });
 
-test("LevelDB's code stays loaded when the member's thread has ended", async () => {
+test("LevelDB's code stays loaded when the member's thread has ended", { tags: ["nightly"] }, async () => {
   const end = await run("workers.ts", [temporaryDir()]).ended;
   expect(end.code, end.stderr).toBe(0);
   expect(JSON.parse(end.stdout).libraries).toContainEqual(expect.stringContaining("classic-level"));

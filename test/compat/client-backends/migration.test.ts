@@ -86,7 +86,10 @@ async function migrate(mirrorBlock: string | undefined, clusters: Clusters): Pro
   return withLock(old, "locks/singleton", ({ fencingToken }) => fencingToken);
 }
 
-test("the guide's steps lead to etcd and back, and end in no difference", async ({ skip }) => {
+test("the guide's steps lead to etcd and back, and end in no difference", {
+  tags: ["nightly"],
+  timeout: 900_000,
+}, async ({ skip }) => {
   const binary = realEtcd();
   if (binary === undefined) return skip("needs etcd from 3.5 on, in PATH or as ETCD_BIN");
   const etcd = await EtcdCluster.start(binary);
@@ -113,7 +116,7 @@ test("the guide's steps lead to etcd and back, and end in no difference", async 
   expect(await withLock(restored.client(), "locks/singleton", (lock) => lock.fencingToken)).toBeGreaterThan(
     lastToken + 1e8,
   );
-}, 900_000);
+});
 
 test.for(["keep their nodes open", "have stopped too early"])(
   "the steps lose no key with embedded replicas that %s",

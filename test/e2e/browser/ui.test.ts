@@ -924,7 +924,9 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     ["light", 390],
     ["dark", 390],
   ] as const;
-  test("every view passes axe and is not clipped, in light and dark, wide and narrow", async () => {
+  test("every view passes axe and is not clipped, in light and dark, wide and narrow", {
+    tags: ["nightly"],
+  }, async () => {
     processWarnings();
     const { node, client } = await member();
     await client.put("shop/config/checkout", '{"enabled":true,"apiKey":"sk"}');

@@ -119,7 +119,9 @@ test("a cluster starts, serves every command, stops on one SIGTERM and recovers 
   expect(await quorate(["get", "a", "--endpoints", again.endpoints])).toMatchObject({ stdout: "a\n5\n" });
 });
 
-test("leases are granted, kept alive, inspected, revoked, and expire with their keys", async () => {
+test("leases are granted, kept alive, inspected, revoked, and expire with their keys", {
+  tags: ["nightly"],
+}, async () => {
   const { endpoints } = await startCluster(temporaryDir());
   const run = (...args: string[]) => quorate([...args, "--endpoints", endpoints]);
   const granted = await run("lease", "grant", "60");

@@ -1,4 +1,8 @@
-/** With a low file descriptor limit, clients and attackers cannot use up the descriptors that a member needs. */
+/**
+ * With a low file descriptor limit, clients and attackers cannot use up the descriptors that a member needs.
+ *
+ * @module-tag nightly
+ */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readdir } from "node:fs/promises";

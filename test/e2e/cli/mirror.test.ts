@@ -87,7 +87,9 @@ test("mirror --once copies, says what it has skipped, and ends", async () => {
   expect(await two.client().getText("a")).toBe("restored");
 });
 
-test("a mirror that loses its source says that the copy is incomplete, at once and at Ctrl-C", async () => {
+test("a mirror that loses its source says that the copy is incomplete, at once and at Ctrl-C", {
+  tags: ["nightly"],
+}, async () => {
   const [one, two] = [await openNode(), await openNode()];
   const running = start(["mirror", "--from", one.clientUrl!, "--to", two.clientUrl!]);
   await running.until(({ stdout }) => stdout.includes("\n"));

@@ -56,7 +56,9 @@ test("refuses with a quorum, shows its plan, and recovers from the survivor thro
   expect([kvs[0]?.text(), header.revision]).toEqual(["kept", result.revision]);
 });
 
-test("goes back through the target of a process without a port, only with --yes, and says how to undo that", async () => {
+test("goes back through the target of a process without a port, only with --yes, and says how to undo that", {
+  tags: ["nightly"],
+}, async () => {
   const root = temporaryDir();
   const url = `file:${root}/target`;
   const node = await openNode({ dir: join(root, "data"), thread: true, backup: { url } });
@@ -78,7 +80,9 @@ test("goes back through the target of a process without a port, only with --yes,
   expect(await client.getText("key")).toBe("kept");
 });
 
-test("an old directory that returns saves its last write, and `snapshot restore` reads that", async () => {
+test("an old directory that returns saves its last write, and `snapshot restore` reads that", {
+  tags: ["nightly"],
+}, async () => {
   const root = temporaryDir();
   const url = `file:${root}/target`;
   const options = { backup: { url, intervalMs: 3_600_000 }, autopilot: { closeTimeoutMs: 0 } };
@@ -100,7 +104,9 @@ test("an old directory that returns saves its last write, and `snapshot restore`
   expect(await (await openNode({ dir })).client().getText("key")).toBe("lost");
 });
 
-test("after a restore of the volume, the commands of the guide save its data, and go on with the backups", async () => {
+test("after a restore of the volume, the commands of the guide save its data, and go on with the backups", {
+  tags: ["nightly"],
+}, async () => {
   const [root, port] = [temporaryDir(), await freeBlock(1)];
   const [url, endpoint, file] = [`file:${root}/target`, `127.0.0.1:${port}`, join(root, "restored.snap")];
   const backup = { url, intervalMs: 50 };
@@ -161,7 +167,9 @@ async function expectToServe(node: Node, value: string, token: number): Promise<
   expect(await withLock(node.client(), "lock", (lock) => lock.fencingToken)).toBeGreaterThan(token);
 }
 
-test("an application that a copy has stopped keeps its own data with the commands of its status", async () => {
+test("an application that a copy has stopped keeps its own data with the commands of its status", {
+  tags: ["nightly"],
+}, async () => {
   const root = temporaryDir();
   const [dir, url] = [join(root, "data"), `file:${root}/target`];
   const node = await Node.open({ dir, name: "web", backup: { url, intervalMs: 50 }, log: silent });
@@ -179,7 +187,9 @@ test("an application that a copy has stopped keeps its own data with the command
   await expectToServe(await openNode(restored), "original", token);
 });
 
-test("`quorate server` that a copy has stopped prints the commands of both ways out", async () => {
+test("`quorate server` that a copy has stopped prints the commands of both ways out", {
+  tags: ["nightly"],
+}, async () => {
   const [root, port] = [temporaryDir(), await freeBlock(1)];
   const [dir, url, endpoint] = [join(root, "data"), `file:${root}/target`, `ws://127.0.0.1:${port}`];
   const flags = ["--data-dir", dir, "--backup-url", url, "--backup-interval", "50ms", "--listen-client-urls", endpoint];
@@ -257,7 +267,7 @@ test.runIf(process.geteuid?.() === 0)(
   },
 );
 
-test("a replica with a peer address advises the backup URL", async () => {
+test("a replica with a peer address advises the backup URL", { tags: ["nightly"] }, async () => {
   const url = `file:${abandonedTarget()}`;
   const options = { listenPeerUrl: "ws://127.0.0.1:0", clusterToken: "test", autopilot: true, backup: { url } };
   await using node = await Node.open({ ...options, log: silent });

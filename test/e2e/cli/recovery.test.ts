@@ -81,7 +81,9 @@ test.each([{ args: [] }, { args: ["--restart"] }])(
   },
 );
 
-test("a corrupt member is reported, the others serve, and the printed advice restores it", async () => {
+test("a corrupt member is reported, the others serve, and the printed advice restores it", {
+  tags: ["nightly"],
+}, async () => {
   const dir = await stoppedCluster();
   const own = join(dir, "n3", "wal", "1");
   for (const file of readdirSync(own)) if (/^MANIFEST|^CURRENT$/.test(file)) truncateSync(join(own, file), 0);

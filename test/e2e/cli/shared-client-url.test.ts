@@ -1,6 +1,8 @@
 /**
  * The commands that visit all members, if a member's client URL leads to another member or to none, as on separate hosts.
  * test/e2e/deploy/separate-hosts.test.ts has real network namespaces.
+ *
+ * @module-tag nightly
  */
 import { hostname } from "node:os";
 import { expect, test } from "vitest";

@@ -136,7 +136,9 @@ test("restore --to goes back to a revision or a time, and begins above all revis
   expect((await restore("early", "2020-01-01T00:00:00Z")).stderr).toContain("do not go back that far");
 });
 
-test("a snapshot saved under load is inspected, restored as three members, and has all acknowledged writes", async () => {
+test("a snapshot saved under load is inspected, restored as three members, and has all acknowledged writes", {
+  tags: ["nightly"],
+}, async () => {
   const dir = temporaryDir();
   const { launcher, endpoints } = await startCluster(join(dir, "old"));
   const client = await openClient({ endpoints: endpoints.split(",") });

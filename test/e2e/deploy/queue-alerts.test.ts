@@ -1,4 +1,8 @@
-/** `promtool` evaluates the alerts for job queues on what `queueMetrics` reports of simulated queues. */
+/**
+ * `promtool` evaluates the alerts for job queues on what `queueMetrics` reports of simulated queues.
+ *
+ * @module-tag nightly
+ */
 import { spawnSync } from "node:child_process";
 import { resolve } from "node:path";
 import { expect, test } from "vitest";

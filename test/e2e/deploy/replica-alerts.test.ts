@@ -1,4 +1,8 @@
-/** The alert rules on the text of `node.metrics()`, for replicas with the autopilot on virtual time. */
+/**
+ * The alert rules on the text of `node.metrics()`, for replicas with the autopilot on virtual time.
+ *
+ * @module-tag nightly
+ */
 import { expect, test } from "vitest";
 import { checkHealth } from "../../../src/health/checks.ts";
 import { putEphemeral } from "../../../src/index.ts";

@@ -1,4 +1,8 @@
-/** Machines in networks without a default route, or with only IPv6 addresses. */
+/**
+ * Machines in networks without a default route, or with only IPv6 addresses.
+ *
+ * @module-tag nightly
+ */
 import { spawnSync } from "node:child_process";
 import { expect, it } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";

@@ -17,7 +17,7 @@ async function script(source: string, flags: readonly string[] = [], env: Record
   return stdout;
 }
 
-test("our threads run no preload except Yarn's, and no flag breaks them", async () => {
+test("our threads run no preload except Yarn's, and no flag breaks them", { tags: ["nightly"] }, async () => {
   const dir = temporaryDir();
   const preload = (name: string): string => {
     const record = `fs.appendFileSync(${JSON.stringify(join(dir, "runs"))}, "${name} ")`;
@@ -36,7 +36,9 @@ test("our threads run no preload except Yarn's, and no flag breaks them", async 
   expect(readFileSync(join(dir, "runs"), "utf8")).toBe(`.pnp.cjs variable.cjs flag.cjs ${".pnp.cjs ".repeat(3)}`);
 });
 
-test("a flood of increment and rateLimit gets errors, and fits into a heap of 256 MiB", async () => {
+test("a flood of increment and rateLimit gets errors, and fits into a heap of 256 MiB", {
+  tags: ["nightly"],
+}, async () => {
   const source = `import { increment, Node, rateLimit } from ${PACKAGE};
     await using node = await Node.open();
     const [client, timeoutMs] = [node.client(), 100_000];

@@ -107,7 +107,10 @@ test("its test passes", async () => {
   expect(await run(project, process.execPath, "--test", "--test-reporter=tap")).toMatch(/# pass 1\n# fail 0\n/);
 });
 
-test("the steps of the guide's Dockerfile make an image of a project with another dependency", LONG, async () => {
+test("the steps of the guide's Dockerfile make an image of a project with another dependency", {
+  ...LONG,
+  tags: ["nightly"],
+}, async () => {
   const [, link] = /\[Dockerfile\]\((.+?)\)/.exec(PRODUCTION)!;
   const dockerfile = readFileSync(join(project, "node_modules/quorate/docs/guide", link!), "utf8");
   const [root, port] = [temporaryDir(), await freeBlock(3)];

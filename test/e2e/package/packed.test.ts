@@ -266,7 +266,10 @@ it.each([
 // These tests run concurrently because they mostly wait for the registry. So each may take as long as all together.
 const LONG_TIMEOUT = { timeout: 600_000 };
 
-it("runs a member in a worker thread under tsx, as an ES module and as CommonJS", LONG_TIMEOUT, async ({ skip }) => {
+it("runs a member in a worker thread under tsx, as an ES module and as CommonJS", {
+  ...LONG_TIMEOUT,
+  tags: ["nightly"],
+}, async ({ skip }) => {
   const tools = await installed("tsx@4.23.18");
   if (tools === undefined) return skip("needs tsx from npm's registry");
   for (const file of ["app.mts", "app.cts"]) {

@@ -98,7 +98,7 @@ test("a remote that is not on GitHub stops a release before its tests, and a dry
   expect(release("--dry-run")).toMatchObject({ status: 0, stderr: reason });
 });
 
-test("a release sets its version everywhere, and its tag triggers publishing", () => {
+test("a release sets its version everywhere, and its tag triggers publishing", { tags: ["nightly"] }, () => {
   const { clone, git, release, write, setRemote, commit } = smallProject();
   write("README.md", "Run `npm install ../quorate`. It is not\nyet published.\n");
   write("Dockerfile", "# Run this in your clone.\n");

@@ -1,4 +1,8 @@
-/** The short form of `npm run test:applications`, with one member and shorter runs. */
+/**
+ * The short form of `npm run test:applications`, with one member and shorter runs.
+ *
+ * @module-tag nightly
+ */
 import { expect, test } from "vitest";
 import { simulate } from "../../../src/testing/index.ts";
 import { failureOf, withOwnSeeds } from "../../support/simulation.ts";

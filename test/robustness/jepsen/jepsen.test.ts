@@ -17,7 +17,9 @@ const jepsen = (...args: readonly string[]): Promise<Ran> =>
   quorate(args, { cwd: root, program: ["test/robustness/jepsen/main.ts"] });
 
 describe("npm run jepsen", () => {
-  test("a short run under faults keeps every guarantee, and writes its history, fault schedule and report", async () => {
+  test("a short run under faults keeps every guarantee, and writes its history, fault schedule and report", {
+    tags: ["nightly"],
+  }, async () => {
     const out = temporaryDir();
     const faults = "kill,partition,pause,broken connections,slow links,clock jump,snapshot catch-up";
     const exported = join(out, "exported.jsonl");

@@ -327,7 +327,7 @@ describe("during the lock delay", () => {
     expect(await rig.world.settle(response, 10_000)).toMatchObject({ error: "etcdserver: no leader" });
   });
 
-  test("a member holds at most 16,384 requests, and serves others meanwhile", async () => {
+  test("a member holds at most 16,384 requests, and serves others meanwhile", { tags: ["nightly"] }, async () => {
     const rig = await running(15);
     const { world } = rig;
     await goBack(rig);

@@ -1,6 +1,8 @@
 /**
  * Healthy clusters that resemble gray failures. The rules of docs/internals/design/replication.md#gray-failures must
  * leave them alone. `QUORATE_CONTROL_SEEDS=200` runs each with that many seeds.
+ *
+ * @module-tag nightly
  */
 import { describe, expect, test } from "vitest";
 import { type RandomSource, randomInt } from "../../../src/base/prng.ts";

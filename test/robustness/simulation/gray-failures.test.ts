@@ -308,7 +308,9 @@ describe("the only replica of a zone", () => {
     return { ...rig, slow, isVoter, loseVote, expectVoteAfter };
   }
 
-  test("gets its vote back for the sake of its zone, and waits longer each time, even under the next leader", async () => {
+  test("gets its vote back for the sake of its zone, and waits longer each time, even under the next leader", {
+    tags: ["nightly"],
+  }, async () => {
     const rig = await withZones();
     keepWriting(rig, rig.replicas.leader!);
     for (const ms of [30_000, 60_000]) {
@@ -320,7 +322,7 @@ describe("the only replica of a zone", () => {
     }
   });
 
-  test("gets no vote while it still limps", async () => {
+  test("gets no vote while it still limps", { tags: ["nightly"] }, async () => {
     const rig = await withZones();
     keepWriting(rig, rig.replicas.leader!);
     await rig.loseVote();

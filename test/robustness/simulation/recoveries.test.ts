@@ -178,7 +178,7 @@ const EVENTS: readonly ((rig: Rig) => Promise<unknown>)[] = [
   },
 ];
 
-test.for(Array.from({ length: budget(2, 20) }, (_, i) => i + 1))(
+test.for(Array.from({ length: budget(1, 20) }, (_, i) => i + 1))(
   "over all forms of recovery, no term and no token falls, and each holder learns of its lost lock (seed %i)",
   async (seed) => {
     const rig = await started(seed, THREE, withBackup());

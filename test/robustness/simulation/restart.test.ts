@@ -103,7 +103,7 @@ describe("a restart with the disks", () => {
   test.each<[string, readonly string[], Parameters<typeof setUp>[1]]>([
     ["one replica", ["a"], withBackup()],
     ["three", THREE, withBackup()],
-    ["five", FIVE, withBackup()],
+    ...budget<[string, readonly string[], Parameters<typeof setUp>[1]][]>([], [["five", FIVE, withBackup()]]),
     ["a list", THREE, asList(THREE)],
   ])("of %s copies nothing, and moves only small log objects, ten times", async (_, hosts, options) => {
     const rig = await stopped(1, hosts, options);

@@ -1,4 +1,8 @@
-/** A replica without room for the data harms no other one. The mutants "pilot-room-*" break these rules. */
+/**
+ * A replica without room for the data harms no other one. The mutants "pilot-room-*" break these rules.
+ *
+ * @module-tag nightly
+ */
 import { describe, expect, test } from "vitest";
 import { Observer } from "../../../src/autopilot/observer.ts";
 import { memberId } from "../../../src/base/ids.ts";

@@ -291,7 +291,7 @@ class Run {
   }
 }
 
-test.for(Array.from({ length: budget(2, 40) }, (_, i) => i + 1))(
+test.for(Array.from({ length: budget(1, 40) }, (_, i) => i + 1))(
   "the store never takes a small machine down (seed %i)",
   (seed) =>
     new Run(seed).run(

@@ -1,4 +1,8 @@
-/** What an autoscaler does to the example's StatefulSet, on virtual time. */
+/**
+ * What an autoscaler does to the example's StatefulSet, on virtual time.
+ *
+ * @module-tag nightly
+ */
 import { describe, expect, test } from "vitest";
 import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { readManifest } from "../../support/manifests.ts";

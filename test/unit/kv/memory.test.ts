@@ -1,6 +1,6 @@
 /**
  * What the key index counts, compared with the memory that it really takes.
- * @module-tag slow
+ * @module-tag nightly
  */
 import { describe, expect, test } from "vitest";
 import { EMPTY } from "../../../src/base/bytes.ts";

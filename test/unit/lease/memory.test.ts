@@ -1,7 +1,7 @@
 /**
  * What leases count against the memory quota, and what they take.
  *
- * @module-tag slow
+ * @module-tag nightly
  */
 import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";

@@ -63,7 +63,9 @@ test("etcd's clients get the same error", async () => {
   expect(await range({ count_only: true })).toMatchObject({ count: String(LONG) });
 });
 
-test("quorate's client gets the same errors over gRPC, and can read everything in pages", async () => {
+test("quorate's client gets the same errors over gRPC, and can read everything in pages", {
+  tags: ["nightly"],
+}, async () => {
   const endpoints = [node.clientUrl!.replace("ws:", "http:")];
   await using reader = await connect({ endpoints, protocol: "etcd" });
   const rejection = { code: "RESPONSE_TOO_LARGE", message: TOO_LARGE, outcome: "rejected" };
