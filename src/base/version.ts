@@ -2,6 +2,6 @@
 declare const COMMIT: string | undefined;
 
 /** The version in package.json. */
-const RELEASE = "0.3.0-dev";
-/** Includes the commit, because two builds may have the same version. Example: `0.3.0+1a2b3c4`. */
+const RELEASE = "0.4.0-dev";
+/** Includes the commit, because two builds may have the same version. Example: `0.4.0+1a2b3c4`. */
 export const VERSION: string = typeof COMMIT === "undefined" ? RELEASE : `${RELEASE}+${COMMIT}`;

@@ -2,8 +2,8 @@
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 
-/** The releases up to 0.2.0 have no tag. */
-const LAST_UNTAGGED = "bf0215a7e24341f5b0cf9f0eebeb1afac304dfa4";
+/** The releases up to 0.3.0 have no tag. */
+const LAST_UNTAGGED = "be864dd33790be356372a993f7ac754ea6b3cf21";
 
 const git = (...args: string[]): string => execFileSync("git", args, { encoding: "utf8" }).trim();
 
