@@ -122,7 +122,7 @@ export const CLIENTS = [
 const withoutWorker = {
   name: "without the worker of a job queue",
   resolveId: (source, importer) =>
-    source === "./worker.ts" && importer === at("src/concurrency/queue/queue.ts")
+    source === "./worker/worker.ts" && importer === at("src/concurrency/queue/queue.ts")
       ? at("src/ui/queues/no-worker.ts")
       : null,
 };

@@ -2,12 +2,12 @@
 import { Cancellation } from "../../base/abort.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { ClientCallContext } from "../call-context.ts";
-import { warnOfFullStore } from "./full-store.ts";
-import type { QueueHost } from "./host.ts";
-import { RANK_MS } from "./ranks.ts";
-import { RESCAN_MS } from "./scan.ts";
+import { type QueueHost, warnOfFullStore } from "./host.ts";
 
-/** After a collision, a worker waits this long for each worker before it. */
+/** A worker reads everything again this often, because a watch can stall without an error. */
+export const RESCAN_MS = 5_000;
+/** Before a pass, a worker waits this long for each worker before it, and after a collision longer. */
+const TURN_MS = 25;
 const COLLISION_MS = 1_000;
 
 export class Passes {
@@ -35,7 +35,7 @@ export class Passes {
   async run(index: () => number, pass: () => Promise<void>): Promise<void> {
     const context = this.#context;
     while (context.ended === undefined) {
-      const waitMs = index() * (this.#hasCollided ? COLLISION_MS : RANK_MS);
+      const waitMs = index() * (this.#hasCollided ? COLLISION_MS : TURN_MS);
       if (waitMs > 0) await context.pause(waitMs);
       this.#woken = new Cancellation();
       this.#hasCollided = false;

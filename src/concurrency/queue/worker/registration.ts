@@ -1,11 +1,11 @@
 /** A worker's session, and its key in `workers/`. The worker's claims are its own for as long as that key exists. */
-import { onceAborted } from "../../base/abort.ts";
-import { StoreError } from "../../base/errors.ts";
-import { awaitCleanup } from "../../lock-queue/waiter.ts";
-import type { ClientCallContext } from "../call-context.ts";
-import { closing, Session } from "../session.ts";
-import { workerName, workerValue } from "./format.ts";
-import type { QueueHost } from "./host.ts";
+import { onceAborted } from "../../../base/abort.ts";
+import { StoreError } from "../../../base/errors.ts";
+import { awaitCleanup } from "../../../lock-queue/waiter.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import { closing, Session } from "../../session.ts";
+import { workerName, workerValue } from "../format.ts";
+import type { QueueHost } from "../host.ts";
 
 export interface Registration {
   readonly session: Session;

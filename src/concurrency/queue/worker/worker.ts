@@ -1,23 +1,23 @@
 /** One call of `Queue.work`. A single loop registers the worker, requeues orphans, and claims jobs. The runs go on beside it. */
-import { Cancellation, onceAborted } from "../../base/abort.ts";
-import { forCaller, StoreError } from "../../base/errors.ts";
-import type { QueueMetrics } from "../../client/job-metrics.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import { ClientCallContext } from "../call-context.ts";
-import { closing } from "../session.ts";
+import { Cancellation, onceAborted } from "../../../base/abort.ts";
+import { forCaller, StoreError } from "../../../base/errors.ts";
+import type { QueueMetrics } from "../../../client/job-metrics.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import { ClientCallContext } from "../../call-context.ts";
+import { closing } from "../../session.ts";
+import type { RunningJob } from "../format.ts";
+import { Sorter } from "../groups/sorter.ts";
+import { type QueueHost, type WorkerHost, warnOfFullStore } from "../host.ts";
+import { RESCAN_MS } from "../passes.ts";
 import { Backlog, WAITING_FOLDERS, type WaitingJob } from "./backlog.ts";
 import { CLAIM_JOBS_MAX, claim, type JobWithData, readUnclaimed } from "./claims.ts";
-import type { RunningJob } from "./format.ts";
-import { UnclaimedRuns, warnOfFullStore } from "./full-store.ts";
-import type { QueueHost, WorkerHost } from "./host.ts";
+import { UnclaimedRuns } from "./full-store.ts";
 import { type Handler, JobRun, type RunEvents } from "./job-run.ts";
 import { requeueOrphans } from "./orphans.ts";
 import { type Choice, choose, RANK_MS, rankOf } from "./ranks.ts";
 import { type Registration, register } from "./registration.ts";
 import { RepeatedAdds } from "./repeated-adds.ts";
 import { requeue } from "./requeue.ts";
-import { RESCAN_MS } from "./scan.ts";
-import { Sorter } from "./sorter.ts";
 import { isSuspect, type RunningSuspects, suspectsOf } from "./suspects.ts";
 import { watchFolder } from "./wake-ups.ts";
 

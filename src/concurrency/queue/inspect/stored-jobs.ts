@@ -1,13 +1,13 @@
 /** The jobs as `Queue.get` and `Queue.jobs` return them. */
-import { check } from "../../base/validate.ts";
-import { CALL_OPTIONS, type RequestOptions } from "../../client/kv.ts";
-import { iterate } from "../../client/loops.ts";
-import { parsedOrUndefined } from "../json.ts";
+import { check } from "../../../base/validate.ts";
+import { CALL_OPTIONS, type RequestOptions } from "../../../client/kv.ts";
+import { iterate } from "../../../client/loops.ts";
+import { parsedOrUndefined } from "../../json.ts";
+import type { QueueHost } from "../host.ts";
+import { PARALLEL } from "../in-parallel.ts";
+import type { JobState, StoredJob } from "../job.ts";
 import { remove, retry } from "./changes.ts";
 import { type FoundWithData, list, type Selection, stateOf, withData } from "./find.ts";
-import type { QueueHost } from "./host.ts";
-import { PARALLEL } from "./in-parallel.ts";
-import type { JobState, StoredJob } from "./job.ts";
 
 export function storedJobOf(host: QueueHost, job: FoundWithData, state: JobState = stateOf(host, job)): StoredJob {
   const { id, group, error, attempts, time } = job;

@@ -2,17 +2,17 @@
  * An add cannot know the end of its group, so it puts the job into `inbox/`. Each worker has a *sorter*, which numbers these
  * jobs in the order of their commits.
  */
-import { compareBytes } from "../../base/bytes.ts";
-import { StoreError } from "../../base/errors.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import { following, prefixEnd } from "../../protocol/range.ts";
-import type { ClientCallContext } from "../call-context.ts";
-import type { HeldJob } from "./format.ts";
+import { compareBytes } from "../../../base/bytes.ts";
+import { StoreError } from "../../../base/errors.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import { following, prefixEnd } from "../../../protocol/range.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import type { HeldJob } from "../format.ts";
+import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import { inParallel, PARALLEL } from "../in-parallel.ts";
+import { Passes } from "../passes.ts";
+import { commitWrite } from "../writes.ts";
 import { append } from "./groups.ts";
-import { type QueueHost, warnOfUnreadable } from "./host.ts";
-import { inParallel, PARALLEL } from "./in-parallel.ts";
-import { Passes } from "./passes.ts";
-import { commitWrite } from "./writes.ts";
 
 const PAGE_KEYS = 256;
 /** So many jobs fit into one transaction, with the default limits of etcd. */

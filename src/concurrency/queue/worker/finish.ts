@@ -1,13 +1,13 @@
 /** The transaction that finishes a job: it deletes the job's keys, together with the application's writes. */
-import { forCaller, StoreError } from "../../base/errors.ts";
-import { type Op, op } from "../../client/txn.ts";
-import type { Compare, RequestOp } from "../../protocol/requests.ts";
-import { isAddOp } from "./add.ts";
+import { forCaller, StoreError } from "../../../base/errors.ts";
+import { type Op, op } from "../../../client/txn.ts";
+import type { Compare, RequestOp } from "../../../protocol/requests.ts";
+import { isAddOp } from "../add/add.ts";
+import { handOver } from "../groups/groups.ts";
+import { jobText, resend, type WorkerHost } from "../host.ts";
+import { deleteOf, hasHint, isUnchanged, type Write } from "../writes.ts";
 import type { JobWithData } from "./claims.ts";
-import { handOver } from "./groups.ts";
-import { jobText, resend, type WorkerHost } from "./host.ts";
 import type { Registration } from "./registration.ts";
-import { deleteOf, hasHint, isUnchanged, type Write } from "./writes.ts";
 
 /**
  * Returns false if a condition does not hold. Throws `SESSION_LOST` if the job is no longer this worker's. `claimant` is

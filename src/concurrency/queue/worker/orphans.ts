@@ -2,12 +2,12 @@
  * Requeues the claims that nobody runs: orphans, whose worker is gone, and this worker's unused claims. Every worker does
  * this, because a single one could be stopping or stuck.
  */
-import { StoreError } from "../../base/errors.ts";
-import { compare } from "../../client/txn.ts";
-import { following, prefixEnd } from "../../protocol/range.ts";
-import type { ClientCallContext } from "../call-context.ts";
-import type { RunningJob } from "./format.ts";
-import { type WorkerHost, warnOfUnreadable } from "./host.ts";
+import { StoreError } from "../../../base/errors.ts";
+import { compare } from "../../../client/txn.ts";
+import { following, prefixEnd } from "../../../protocol/range.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import type { RunningJob } from "../format.ts";
+import { type WorkerHost, warnOfUnreadable } from "../host.ts";
 import { requeue, requeueLost } from "./requeue.ts";
 
 const PAGE_KEYS = 256;

@@ -1,12 +1,12 @@
 /** The transactions that move an unfinished job out of `running/`. Each does nothing if somebody else has moved the job. */
-import { escapeControls } from "../../base/printable.ts";
-import type { Compare, RequestOp } from "../../protocol/requests.ts";
-import type { TxnResult } from "../../protocol/responses.ts";
-import { wallNowOf } from "./add.ts";
-import { failedValue, type IndexedJob, storedTime, waitingValue } from "./format.ts";
-import { handOver } from "./groups.ts";
-import { jobText, resend, type WorkerHost } from "./host.ts";
-import { deleteOf, hintAt, isAbsent, isUnchanged, onlyIf, put } from "./writes.ts";
+import { escapeControls } from "../../../base/printable.ts";
+import type { Compare, RequestOp } from "../../../protocol/requests.ts";
+import type { TxnResult } from "../../../protocol/responses.ts";
+import { wallNowOf } from "../add/add.ts";
+import { failedValue, type IndexedJob, storedTime, waitingValue } from "../format.ts";
+import { handOver } from "../groups/groups.ts";
+import { jobText, resend, type WorkerHost } from "../host.ts";
+import { deleteOf, hintAt, isAbsent, isUnchanged, onlyIf, put } from "../writes.ts";
 
 /** A job fails when it has lost its worker this often in a row. */
 const LOSSES_MAX = 5;

@@ -1,15 +1,15 @@
 /** What an application or an operator does to stored jobs: retry, remove, and clear. */
-import { StoreError } from "../../base/errors.ts";
-import type { RequestOptions } from "../../client/kv.ts";
-import { compare } from "../../client/txn.ts";
-import { newJobWrites, wallNowOf } from "./add.ts";
+import { StoreError } from "../../../base/errors.ts";
+import type { RequestOptions } from "../../../client/kv.ts";
+import { compare } from "../../../client/txn.ts";
+import { newJobWrites, wallNowOf } from "../add/add.ts";
+import { placeOf, placeValue, waitingValue } from "../format.ts";
+import { handOver } from "../groups/groups.ts";
+import type { QueueHost } from "../host.ts";
+import { inParallel } from "../in-parallel.ts";
+import type { ClearOptions } from "../job.ts";
+import { commitWrite, deleteOf, hintAt, isAbsent, isUnchanged, onlyIf, put, type Write } from "../writes.ts";
 import { type Found, find, list, stateOf } from "./find.ts";
-import { placeOf, placeValue, waitingValue } from "./format.ts";
-import { handOver } from "./groups.ts";
-import type { QueueHost } from "./host.ts";
-import { inParallel } from "./in-parallel.ts";
-import type { ClearOptions } from "./job.ts";
-import { commitWrite, deleteOf, hintAt, isAbsent, isUnchanged, onlyIf, put, type Write } from "./writes.ts";
 
 /** Deletes the job's key, if that is unchanged. */
 function leave(host: QueueHost, job: Found, write: Write, call: RequestOptions): Promise<boolean> {

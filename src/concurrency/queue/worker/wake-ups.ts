@@ -1,9 +1,9 @@
 /** The watches that wake a worker. They only save time: a worker also reads everything every few seconds. */
-import { StoreError } from "../../base/errors.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import type { ClientCallContext } from "../call-context.ts";
-import type { Folder } from "./format.ts";
-import type { QueueHost } from "./host.ts";
+import { StoreError } from "../../../base/errors.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import type { Folder } from "../format.ts";
+import type { QueueHost } from "../host.ts";
 
 const REOPEN_MS = 1_000;
 

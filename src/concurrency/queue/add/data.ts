@@ -1,5 +1,5 @@
 /** The data of a job as JSON. */
-import { messageOf, StoreError } from "../../base/errors.ts";
+import { messageOf, StoreError } from "../../../base/errors.ts";
 
 /** JSON keeps the contents of these, although they may have no fields. */
 const KEPT_TYPES: ReadonlySet<string> = new Set(["Object", "Array", "Boolean", "Number", "String"]);

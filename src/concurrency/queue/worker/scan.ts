@@ -2,19 +2,18 @@
  * The range in which a worker reads the first page of `ready/` or of `delayed/`. It begins where jobs can be, and ends soon
  * after now. Otherwise each read would scan all deleted and all delayed keys, which slows down the whole cluster.
  */
-import { fromByteString, toByteString } from "../../base/bytes.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import { TOP } from "../../protocol/range.ts";
-import type { RangeRequest } from "../../protocol/requests.ts";
-import type { RangeResult } from "../../protocol/responses.ts";
-import type { WaitingFolder } from "./format.ts";
-import type { QueueHost } from "./host.ts";
+import { fromByteString, toByteString } from "../../../base/bytes.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import { TOP } from "../../../protocol/range.ts";
+import type { RangeRequest } from "../../../protocol/requests.ts";
+import type { RangeResult } from "../../../protocol/responses.ts";
+import type { WaitingFolder } from "../format.ts";
+import type { QueueHost } from "../host.ts";
+import { RESCAN_MS } from "../passes.ts";
 
 export const PAGE_KEYS = 256;
 /** From so many jobs on, a backlog is *long*. */
 export const LONG_KEYS: number = 4 * PAGE_KEYS;
-/** A worker reads from the start this often, because a watch can stall without an error. It reads `delayed/` this far ahead. */
-export const RESCAN_MS = 5_000;
 /** If a bounded read has not filled its page, the next one covers so many times as much time. */
 const GROWTH = 4;
 

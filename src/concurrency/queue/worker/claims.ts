@@ -1,13 +1,13 @@
 /** The transactions that give jobs to a worker. */
-import { compare } from "../../client/txn.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import type { RangeRequest, TxnRequest } from "../../protocol/requests.ts";
-import type { RangeResult, TxnResult } from "../../protocol/responses.ts";
-import type { ClientCallContext } from "../call-context.ts";
-import { type IndexedJob, jobAt, runningValue } from "./format.ts";
-import { resend, type WorkerHost } from "./host.ts";
+import { compare } from "../../../client/txn.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import type { RangeRequest, TxnRequest } from "../../../protocol/requests.ts";
+import type { RangeResult, TxnResult } from "../../../protocol/responses.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import { type IndexedJob, jobAt, runningValue } from "../format.ts";
+import { resend, type WorkerHost } from "../host.ts";
+import { deleteOf, isUnchanged, put } from "../writes.ts";
 import { requeue } from "./requeue.ts";
-import { deleteOf, isUnchanged, put } from "./writes.ts";
 
 /** So many jobs fit into one transaction, with the default limits of etcd. */
 export const CLAIM_JOBS_MAX = 32;

@@ -3,10 +3,10 @@
  * a job cannot take the same healthy jobs along until they have failed too.
  */
 
-import type { ClientView } from "../../client/namespace.ts";
-import type { Clock } from "../../platform/clock.ts";
-import { perClient } from "../per-client.ts";
-import type { JobFields } from "./format.ts";
+import type { ClientView } from "../../../client/namespace.ts";
+import type { Clock } from "../../../platform/clock.ts";
+import { perClient } from "../../per-client.ts";
+import type { JobFields } from "../format.ts";
 
 const SUSPECT_LOSSES = 2;
 /** A suspect holds back the others only for this long, because it may be waiting for one of them. */

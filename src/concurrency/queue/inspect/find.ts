@@ -1,14 +1,14 @@
 /** Finds a job by its id, and lists the jobs of a state. */
-import { compareBytes, decodeUtf8 } from "../../base/bytes.ts";
-import type { RequestOptions } from "../../client/kv.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import { following, prefixEnd } from "../../protocol/range.ts";
-import type { RangeRequest } from "../../protocol/requests.ts";
-import { pagesOf } from "../../transport/pagination.ts";
-import { wallNowOf } from "./add.ts";
-import { type IndexedJob, type JobFolder, NOT_RUN, placeOf, timeOfId } from "./format.ts";
-import { type QueueHost, warnOfUnreadable } from "./host.ts";
-import type { JobState } from "./job.ts";
+import { compareBytes, decodeUtf8 } from "../../../base/bytes.ts";
+import type { RequestOptions } from "../../../client/kv.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import { following, prefixEnd } from "../../../protocol/range.ts";
+import type { RangeRequest } from "../../../protocol/requests.ts";
+import { pagesOf } from "../../../transport/pagination.ts";
+import { wallNowOf } from "../add/add.ts";
+import { type IndexedJob, type JobFolder, NOT_RUN, placeOf, timeOfId } from "../format.ts";
+import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import type { JobState } from "../job.ts";
 
 /** A job's index key, or its key in `next/`. A held job has no `time`, so it is 0. */
 export interface Found extends IndexedJob {

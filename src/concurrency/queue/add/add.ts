@@ -1,13 +1,13 @@
 /** The writes that add a job. They touch only the job's own keys, so one transaction can add several jobs to a group. */
 
-import { concatBytes, equalBytes } from "../../base/bytes.ts";
-import { boundTo } from "../../client/bound-keys.ts";
-import type { Op } from "../../client/txn.ts";
-import type { PutRequest, RequestOp, TxnRequest } from "../../protocol/requests.ts";
-import { perClient } from "../per-client.ts";
-import { heldValue, NEW_JOB_VALUE, type NewJob, nextValue, placeValue, storedTime } from "./format.ts";
-import type { QueueHost } from "./host.ts";
-import { deleteOf, hasHint, hintAt, isAbsent, put, type Write } from "./writes.ts";
+import { concatBytes, equalBytes } from "../../../base/bytes.ts";
+import { boundTo } from "../../../client/bound-keys.ts";
+import type { Op } from "../../../client/txn.ts";
+import type { PutRequest, RequestOp, TxnRequest } from "../../../protocol/requests.ts";
+import { perClient } from "../../per-client.ts";
+import { heldValue, NEW_JOB_VALUE, type NewJob, nextValue, placeValue, storedTime } from "../format.ts";
+import type { QueueHost } from "../host.ts";
+import { deleteOf, hasHint, hintAt, isAbsent, put, type Write } from "../writes.ts";
 
 const ticksOf = perClient(() => ({ last: 0 }));
 

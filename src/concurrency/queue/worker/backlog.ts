@@ -3,13 +3,13 @@
  *
  * A worker sends no transaction that only reads. A stop cancels its reads, and older releases of etcd do not support that there.
  */
-import { toByteString } from "../../base/bytes.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import type { RangeRequest } from "../../protocol/requests.ts";
-import type { RangeResult } from "../../protocol/responses.ts";
-import type { ClientCallContext } from "../call-context.ts";
-import type { IndexedJob, WaitingFolder } from "./format.ts";
-import { type QueueHost, warnOfUnreadable } from "./host.ts";
+import { toByteString } from "../../../base/bytes.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import type { RangeRequest } from "../../../protocol/requests.ts";
+import type { RangeResult } from "../../../protocol/responses.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import type { IndexedJob, WaitingFolder } from "../format.ts";
+import { type QueueHost, warnOfUnreadable } from "../host.ts";
 import { LONG_KEYS, PAGE_KEYS, type Page, Scan } from "./scan.ts";
 
 export const WAITING_FOLDERS: readonly WaitingFolder[] = ["ready", "delayed"];

@@ -2,12 +2,12 @@
  * A group has one *head*, which is an ordinary job. Its other jobs are *held*, under rising numbers. `heads/<group>` and
  * `tails/<group>` exist only while the group has a head.
  */
-import type { RequestOptions } from "../../client/kv.ts";
-import type { RequestOp } from "../../protocol/requests.ts";
-import { wallNowOf } from "./add.ts";
-import { type HeldJob, heldValue, type JobFields, NOT_RUN, placeOf, placeValue, waitingValue } from "./format.ts";
-import { type QueueHost, warnOfUnreadable } from "./host.ts";
-import { deleteOf, isUnchanged, put, type Write } from "./writes.ts";
+import type { RequestOptions } from "../../../client/kv.ts";
+import type { RequestOp } from "../../../protocol/requests.ts";
+import { wallNowOf } from "../add/add.ts";
+import { type HeldJob, heldValue, type JobFields, NOT_RUN, placeOf, placeValue, waitingValue } from "../format.ts";
+import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import { deleteOf, isUnchanged, put, type Write } from "../writes.ts";
 
 /** Each further read of a gap covers so many times as many numbers. */
 const GAP_GROWTH = 16;

@@ -1,16 +1,16 @@
 /** One run of a job: calls the application's function, and then finishes, requeues or fails the job. */
-import { Cancellation, onceAborted } from "../../base/abort.ts";
-import { exponentialBackoff, withJitter } from "../../base/backoff.ts";
-import { decodeUtf8 } from "../../base/bytes.ts";
-import { errorChainOf, forCaller, malformedRequest, StoreError } from "../../base/errors.ts";
-import type { Validated } from "../../client/value-schema.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import { isRetryable, warnOfFailure } from "../call-context.ts";
+import { Cancellation, onceAborted } from "../../../base/abort.ts";
+import { exponentialBackoff, withJitter } from "../../../base/backoff.ts";
+import { decodeUtf8 } from "../../../base/bytes.ts";
+import { errorChainOf, forCaller, malformedRequest, StoreError } from "../../../base/errors.ts";
+import type { Validated } from "../../../client/value-schema.ts";
+import type { KeyValue } from "../../../protocol/key-value.ts";
+import { isRetryable, warnOfFailure } from "../../call-context.ts";
+import { jobText, type WorkerHost } from "../host.ts";
+import type { Job } from "../job.ts";
+import { escapedStackOf, jobErrorIn, reasonOf } from "../job-error.ts";
 import type { JobWithData } from "./claims.ts";
 import { finish } from "./finish.ts";
-import { jobText, type WorkerHost } from "./host.ts";
-import type { Job } from "./job.ts";
-import { escapedStackOf, jobErrorIn, reasonOf } from "./job-error.ts";
 import type { Registration } from "./registration.ts";
 import { fail, requeue, requeueLost } from "./requeue.ts";
 

@@ -2,13 +2,13 @@
  * An add whose id is in the queue overwrites the job's data, and puts `next/<id>`. A claim deletes that key, because its run
  * has the new data. If the job ends without another claim, a worker makes a new job from the key.
  */
-import type { ClientCallContext } from "../call-context.ts";
-import { newJobWrites } from "./add.ts";
-import type { JobKey, NewJob } from "./format.ts";
-import { type QueueHost, warnOfUnreadable } from "./host.ts";
-import { inParallel } from "./in-parallel.ts";
-import { Passes } from "./passes.ts";
-import { commitWrite, deleteOf, isAbsent, isUnchanged, onlyIf } from "./writes.ts";
+import type { ClientCallContext } from "../../call-context.ts";
+import { newJobWrites } from "../add/add.ts";
+import type { JobKey, NewJob } from "../format.ts";
+import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import { inParallel } from "../in-parallel.ts";
+import { Passes } from "../passes.ts";
+import { commitWrite, deleteOf, isAbsent, isUnchanged, onlyIf } from "../writes.ts";
 
 /** Each value has a job's data, so a worker keeps only so many. */
 const BATCH_KEYS = 256;

@@ -3,20 +3,12 @@
  * without a claim, and finish them with deletes alone. Nothing records such a run, so these rules limit the repeats.
  */
 import type { WaitingJob } from "./backlog.ts";
-import type { QueueHost } from "./host.ts";
 import type { RunOutcome } from "./job-run.ts";
 import { rankOf } from "./ranks.ts";
 import { isSuspect } from "./suspects.ts";
 
 /** The ids take memory. If so many jobs fail, the next ones would probably fail too. */
 const UNFINISHED_MAX = 1_024;
-
-export function warnOfFullStore({ client, who }: QueueHost): void {
-  const message =
-    `the store is full, so jobs of ${who} wait: those of groups, and all jobs of a worker that has started or lost its session since. ` +
-    "To make room, delete keys, remove jobs with `quorate queue clear`, or raise the quota. `quorate doctor` says more";
-  client.host.warn(message, "no space", who);
-}
 
 export class UnclaimedRuns {
   /** Each job gets one try, because its attempts cannot be counted. */
