@@ -38,7 +38,7 @@ const ZERO = /^0+(ns|us|ms|s|m|h)?$/;
 /** The values of etcd's variables that the flag of the same name would reject or misread, and ours for them. Without one: unset. */
 const TRANSLATIONS: readonly (readonly [names: RegExp, values: RegExp, ours?: string])[] = [
   // etcd's default. With a CA, etcd requires certificates all the same.
-  [/^ETCD_(PEER_)?CLIENT_CERT_AUTH$/, FALSE],
+  [/^ETCD_PEER_CLIENT_CERT_AUTH$/, FALSE],
   [/^ETCD_(WATCH_PROGRESS_NOTIFY_INTERVAL|AUTH_TOKEN_TTL)$/, ZERO],
   [/^ETCD_LOG_LEVEL$/, /^(d?panic|fatal)$/, "error"],
 ];
@@ -50,6 +50,20 @@ export function translateEtcdEnv(): void {
     if (row?.[2] !== undefined) process.env[name] = row[2];
     else if (row !== undefined) delete process.env[name];
   }
+}
+
+/**
+ * The options of `quorate server`, with etcd's meaning of its variables for client certificates. On etcd, a CA alone demands a
+ * certificate, and only `--client-cert-auth` lets its name log in.
+ */
+export function withEtcdCertAuth(command: Command): Record<string, unknown> {
+  const options = command.opts();
+  const isEtcds = (attribute: string): boolean => variableOf(command, attribute)?.startsWith("ETCD_") === true;
+  const isOff =
+    options.clientCertAuth === undefined
+      ? isEtcds("trustedCaFile")
+      : !options.clientCertAuth && isEtcds("clientCertAuth");
+  return isOff ? { ...options, clientCertAuth: undefined, commonNameAuth: options.commonNameAuth ?? false } : options;
 }
 
 /**

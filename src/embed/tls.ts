@@ -44,6 +44,11 @@ export interface MemberTls {
   readonly trustedCaFile?: string | undefined;
   /** Whether clients must present a certificate (mutual TLS). Default: true if there is a `trustedCaFile`. */
   readonly clientCertAuth?: boolean | undefined;
+  /**
+   * Whether a client's certificate logs in as the user with its common name. With false, a client needs a password or a
+   * token too. Default true.
+   */
+  readonly commonNameAuth?: boolean | undefined;
   /** The certificate that this member presents to other members. Default `certFile`. */
   readonly peerCertFile?: string | undefined;
   /** The private key of `peerCertFile`. Without `peerCertFile`, `keyFile` applies. */
@@ -71,6 +76,7 @@ export const MEMBER_TLS: Schema<MemberTls> = object({
   keyFile: pemFile,
   trustedCaFile: pemFile,
   clientCertAuth: flag,
+  commonNameAuth: flag,
   peerCertFile: pemFile,
   peerKeyFile: pemFile,
   peerTrustedCaFile: pemFile,
@@ -131,7 +137,11 @@ export async function openMemberTls(
   const open = (listener: ListenerTls | undefined) =>
     listener === undefined
       ? undefined
-      : { credentials: new CertificateFiles(listener.files, log), requiresClientCert: listener.requiresCertificate };
+      : {
+          credentials: new CertificateFiles(listener.files, log),
+          requiresClientCert: listener.requiresCertificate,
+          ignoresNames: given.commonNameAuth === false,
+        };
   const [ofClients, ofMembers] = [open(clients), open(members)];
   // A member without a certificate may still dial members that have one, and must verify their certificates.
   const dialling =

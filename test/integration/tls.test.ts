@@ -3,9 +3,11 @@
  *
  * @module-tag slow
  */
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { request } from "node:https";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { afterAll, describe, expect, test, vi } from "vitest";
 import { autoTlsCertificates } from "../../src/cli/cluster/certificates.ts";
 import { connect, Node, type NodeOptions, type StaticMember } from "../../src/index.ts";
@@ -107,6 +109,36 @@ test("a certificate's common name is a user, over each protocol", async () => {
   // A password takes precedence over the certificate.
   await using admin = await connect({ endpoints: [url], tls: certs.client, username: "root", password: "secret" });
   await admin.put("other", "1");
+});
+
+test("with commonNameAuth false, a certificate is demanded, but is no user", async () => {
+  await using node = await Node.open({ listenClientUrl: URL, tls: { ...certs.member, commonNameAuth: false } });
+  for (const name of ["root", "client"]) {
+    await node.client().request({ kind: "userAdd", name, password: "secret" });
+    await node.client().request({ kind: "userGrantRole", name, role: "root" });
+  }
+  await node.client().request({ kind: "authEnable" });
+  const https = node.clientUrl!.replace("wss", "https");
+  for (const way of [{ endpoints: node.clientUrl! }, { endpoints: https, protocol: "etcd" }] as const) {
+    const put = async (more: object) => {
+      await using client = await connect({ ...way, tls: certs.client, ...more });
+      await client.put("a", "1");
+    };
+    const login = { username: "client", password: "secret" };
+    await expect(put({})).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+    await expect(put({ ...login, tls: { trustedCaFile: certs.client.trustedCaFile } })).rejects.toMatchObject({
+      code: "TLS_FAILED",
+    });
+    await put(login);
+  }
+  const [ca, cert, key] = [certs.client.trustedCaFile, certs.client.certFile, certs.client.keyFile].map((file) =>
+    readFileSync(file!),
+  );
+  const [response] = await once(
+    request(`${https}/v3/kv/range`, { method: "POST", ca, cert, key, agent: false }).end('{"key":"YQ=="}'),
+    "response",
+  );
+  expect(await text(response)).toContain("user name is empty");
 });
 
 test("members and clients that skip certificate verification use TLS without a CA", async () => {

@@ -42,6 +42,8 @@ export const TLS_FILES = {
 } as const;
 export const TLS_FLAGS = {
   clientCertAuth: "require client certificates, for mutual TLS (true if a trusted CA is set)",
+  commonNameAuth:
+    "let a client certificate log in as the user with its common name (true; with etcd's variables: as on etcd)",
   peerClientCertAuth: "require peer certificates, for mutual TLS (true if a trusted CA is set for peers)",
 } as const;
 

@@ -7,7 +7,7 @@ import type { NodeOptions } from "../../embed/options.ts";
 import { addSettings, settingsOf } from "../cluster/settings.ts";
 import type { QuorateCommand } from "../command.ts";
 import { connectionOf } from "../connection.ts";
-import { checkEtcdEnv, translateEtcdEnv, variableOf } from "../environment.ts";
+import { checkEtcdEnv, translateEtcdEnv, variableOf, withEtcdCertAuth } from "../environment.ts";
 import { fail } from "../exit.ts";
 import { commaList, parseDuration, parseMemberList, wholeNumber } from "../flags.ts";
 import { globalsOf } from "../globals.ts";
@@ -121,7 +121,7 @@ export function registerServer(program: QuorateCommand): void {
       );
       const { dataDirOf, hasData, nameOf } = await import("../cluster/member-dir.ts");
       checkEtcdEnv();
-      const settings = settingsOf(options);
+      const settings = settingsOf(withEtcdCertAuth(self));
       const file = settings.config === undefined ? undefined : readClusterConfig(settings.config);
       const cluster = file === undefined ? undefined : resolveCluster(settings, file);
       const named = options.name as string | undefined;

@@ -51,6 +51,8 @@ export interface ProtocolHandler {
 export interface AcceptedSocket {
   /** After a TLS handshake, this is the encrypted socket. */
   socket: Socket;
+  /** The user that the caller's certificate names, if such names count on this port. */
+  certificateName?: string | undefined;
   /** "host:port" */
   readonly remote: string;
   readonly acceptedAt: number;

@@ -4,7 +4,6 @@ import type { Socket } from "node:net";
 import { setImmediate } from "../../platform/node/real-time.ts";
 import { type HttpExchange, type HttpResponse, isNumericName, sendResponse, textResponse } from "../http-exchange.ts";
 import type { AcceptedSocket, ProtocolHandler } from "./admission.ts";
-import { certificateNameOf } from "./certificate-name.ts";
 import { Http1Exchange } from "./http1.ts";
 import { rejectAtCapacity, rejectSocket } from "./rejection.ts";
 
@@ -129,7 +128,7 @@ export class Http1Server {
       this.#drop(accepted);
       return;
     }
-    const exchange = new Http1Exchange(request, response, account, remote, certificateNameOf(socket));
+    const exchange = new Http1Exchange(request, response, account, remote, accepted.certificateName);
     exchanges.add(exchange);
     response.once("close", () => connection.onResponseSent(exchange));
     if (hasTooManyHeaders(request)) sendResponse(exchange, textResponse(431, `${TOO_MANY_HEADERS}\n`));

@@ -7,7 +7,7 @@ import { Http2Connection } from "../http2/connection.ts";
 import { CODE, SLAB_BYTES } from "../http2/frames.ts";
 import { BufferGauge, type MemoryAccount } from "../memory-budget.ts";
 import type { GrpcAdmission } from "../network.ts";
-import { certificateNameOf } from "./certificate-name.ts";
+import type { AcceptedSocket } from "./admission.ts";
 
 const clock = new NodeClock();
 
@@ -45,10 +45,13 @@ export class Http2Socket {
 
   /** `guarded` runs a function, and destroys the socket if it throws. */
   constructor(
-    socket: Socket,
-    remote: string,
+    {
+      socket,
+      remote,
+      account,
+      certificateName,
+    }: Pick<AcceptedSocket, "socket" | "remote" | "account" | "certificateName">,
     backlogBytes: number,
-    account: MemoryAccount,
     onRequest: (exchange: HttpExchange) => void,
     guarded: (work: () => void) => void,
   ) {
@@ -58,7 +61,7 @@ export class Http2Socket {
     this.#unsent = new BufferGauge(account);
     this.#connection = new Http2Connection({
       remote,
-      certificateName: certificateNameOf(socket),
+      certificateName,
       backlogBytes,
       account,
       onRequest: (exchange) => {

@@ -142,8 +142,9 @@ export class SocketListener implements Listener {
 
   #secure(accepted: AcceptedSocket, acceptor: TlsAcceptor): void {
     acceptor.open(accepted.socket, {
-      onSecure: (socket, rejection) => {
+      onSecure: (socket, rejection, certificateName) => {
         this.#admission.secure(accepted, socket);
+        accepted.certificateName = certificateName;
         // Node.js leaves a socket open if its TLS fails after the handshake. But a rejected caller must still get its reason
         // (findings/node-tls-reports-an-error-for-a-ca-with-the-same-name.sh).
         socket.on("error", () => rejection === undefined && socket.destroy());
@@ -171,7 +172,7 @@ export class SocketListener implements Listener {
   }
 
   #serveHttp2(accepted: AcceptedSocket, tlsRejection: string | undefined): void {
-    const { socket, remote, account } = accepted;
+    const { socket } = accepted;
     if (this.#options.http2 === false) {
       this.#log(accepted, new StoreError("INVALID_REQUEST", { message: "HTTP/2 is not served on this port" }));
       socket.destroy();
@@ -185,7 +186,7 @@ export class SocketListener implements Listener {
       }
     };
     const guarded = (work: () => void): void => this.#guarded(accepted, work);
-    const handler = new Http2Socket(socket, remote, this.#backlogBytes, account, onRequest, guarded);
+    const handler = new Http2Socket(accepted, this.#backlogBytes, onRequest, guarded);
     accepted.handler = handler;
     if (tlsRejection !== undefined) handler.rejectSoon(`TLS_FAILED: ${tlsRejection}`);
     else if (this.#admission.isSurplus(accepted)) handler.reject(AT_CAPACITY);
@@ -223,6 +224,7 @@ export class SocketListener implements Listener {
   #serveWebSocket(accepted: AcceptedSocket, webSocket: WebSocket, path: string | undefined): void {
     const { socket, remote, account } = accepted;
     const connection = new WebSocketConnection(webSocket, socket, remote, this.#backlogBytes, path, account);
+    connection.certificateName = accepted.certificateName;
     accepted.handler = connection;
     const limits = new HandshakeLimits(this.#options.handshakeBytes, (reason) => connection.destroy(reason));
     limits.countBytes(socket);

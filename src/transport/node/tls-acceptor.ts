@@ -5,7 +5,7 @@ import { createServer, type Server, type TLSSocket } from "node:tls";
 import { pauseAwareTimeout, type Timer } from "../../platform/clock.ts";
 import { NodeClock } from "../../platform/node/clock.ts";
 import { type CertificateFiles, type LoadedCertificates, SERVER_AUTH_OID, TLS_POLICY } from "./certificate-files.ts";
-import { certificateOf } from "./certificate-name.ts";
+import { certificateNameOf, certificateOf } from "./certificate-name.ts";
 import { SAME_SUBJECT } from "./tls-failure.ts";
 
 const clock = new NodeClock();
@@ -19,12 +19,14 @@ export interface TlsRules {
   readonly credentials: CertificateFiles;
   /** Mutual TLS: whether callers need a certificate from a trusted CA. */
   readonly requiresClientCert: boolean;
+  /** Whether the name in a caller's certificate is withheld, so that it cannot count as a user. */
+  readonly ignoresNames?: boolean;
 }
 
 /** One of the two is called, unless the caller is gone before its handshake starts. */
 export interface HandshakeEvents {
   /** With `rejection`, the caller's certificate is not accepted, and it must get nothing but this reason. */
-  onSecure(socket: TLSSocket, rejection: string | undefined): void;
+  onSecure(socket: TLSSocket, rejection: string | undefined, certificateName: string | undefined): void;
   onFailed(reason: string, by: "this side" | "the other side"): void;
 }
 
@@ -62,8 +64,9 @@ export class TlsAcceptor {
     this.#server.on("secureConnection", (socket) => {
       const handshake = this.#take(addressesOf(socket));
       socket.allowHalfOpen = true;
-      if (handshake === undefined) socket.destroy();
-      else handshake.events.onSecure(socket, this.#rejectionOf(socket));
+      if (handshake === undefined) return void socket.destroy();
+      const name = rules.ignoresNames === true ? undefined : certificateNameOf(socket);
+      handshake.events.onSecure(socket, this.#rejectionOf(socket), name);
     });
     this.#server.on("tlsClientError", (error, socket) => {
       this.#take(addressesOf(socket))?.events.onFailed(reasonOf(error), "the other side");

@@ -7,7 +7,7 @@ import { NodeClock } from "../../platform/node/clock.ts";
 import { closeReason } from "../address.ts";
 import { BufferGauge, type MemoryAccount, type MemoryBudget } from "../memory-budget.ts";
 import type { Connection } from "../network.ts";
-import { certificateNameOf, hasCertificate } from "./certificate-name.ts";
+import { hasCertificate } from "./certificate-name.ts";
 
 const clock = new NodeClock();
 const ignore = (): void => {};
@@ -91,7 +91,7 @@ export class HandshakeLimits {
 export class WebSocketConnection implements Connection {
   readonly remote: string;
   readonly path: string | undefined;
-  readonly certificateName: string | undefined;
+  certificateName: string | undefined;
   readonly hasCertificate: boolean;
   readonly #backlogBytes: number;
   /** Undefined once the socket has closed. A request that still waits keeps this object, and must not keep the buffers. */
@@ -119,7 +119,6 @@ export class WebSocketConnection implements Connection {
     this.path = path;
     this.#open = { socket, stream };
     this.remote = remote;
-    this.certificateName = certificateNameOf(stream);
     this.hasCertificate = hasCertificate(stream);
     this.#backlogBytes = backlogBytes;
     socket.on("message", (data, isBinary) => this.#receive(data, isBinary));

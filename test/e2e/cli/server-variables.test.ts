@@ -99,6 +99,22 @@ test.for([
   ).toBe(expected);
 });
 
+test("with only etcd's variable for the CA, a certificate does not log in", async () => {
+  const certs = await CertificateFolder.make();
+  onTestFinished(() => certs.remove());
+  const { certFile, keyFile, trustedCaFile } = certs.member;
+  const files = { ETCD_CERT_FILE: certFile, ETCD_KEY_FILE: keyFile, ETCD_TRUSTED_CA_FILE: trustedCaFile };
+  const env = { ...files, ETCD_LISTEN_CLIENT_URLS: "https://127.0.0.1:0" };
+  const { clientUrl } = await ready(start(["server", "--json"], { cwd: temporaryDir(), env }));
+  const client = await openClient({ endpoints: clientUrl, tls: certs.client });
+  for (const name of ["root", "client"]) {
+    await client.request({ kind: "userAdd", name, password: "secret" });
+    await client.request({ kind: "userGrantRole", name, role: "root" });
+  }
+  await client.request({ kind: "authEnable" });
+  await expect(client.put("a", "b")).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
+});
+
 test("a refusal stays a sentence if quorate is not on the PATH", async () => {
   const { stderr } = await quorate(SERVER, { cwd: temporaryDir(), env: { ETCD_WAL_DIR: "wal", npm_command: "exec" } });
   expect(stderr).toMatch(/^Error: quorate cannot do what these variables ask. Unset them: ETCD_WAL_DIR/);

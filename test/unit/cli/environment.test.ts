@@ -1,6 +1,6 @@
 import type { Command } from "commander";
 import { afterEach, expect, test, vi } from "vitest";
-import { checkEtcdEnv } from "../../../src/cli/environment.ts";
+import { checkEtcdEnv, withEtcdCertAuth } from "../../../src/cli/environment.ts";
 import { normalizeBooleanFlags } from "../../../src/cli/flags.ts";
 import { connectionFlags, type Globals, globalsOf } from "../../../src/cli/globals.ts";
 import { buildProgram } from "../../../src/cli/program.ts";
@@ -26,6 +26,23 @@ test("each setting of `quorate server` reads ETCD_*, and rather QUORATE_*", asyn
       flags.map((flag) => (ONE_TIME.includes(flag) ? undefined : `${prefix}_${suffixOf(flag)}`)),
     );
   }
+});
+
+test.for([
+  [{ ETCD_TRUSTED_CA_FILE: "ca" }, [], [undefined, false]],
+  [{ ETCD_TRUSTED_CA_FILE: "ca", ETCD_CLIENT_CERT_AUTH: "false" }, [], [undefined, false]],
+  [{ ETCD_CLIENT_CERT_AUTH: "false" }, ["--trusted-ca-file", "ca"], [undefined, false]],
+  [{ ETCD_TRUSTED_CA_FILE: "ca", ETCD_CLIENT_CERT_AUTH: "true" }, [], [true, undefined]],
+  [{ ETCD_TRUSTED_CA_FILE: "ca" }, ["--client-cert-auth"], [true, undefined]],
+  [{ ETCD_TRUSTED_CA_FILE: "ca", QUORATE_COMMON_NAME_AUTH: "true" }, [], [undefined, true]],
+  [{ ETCD_TRUSTED_CA_FILE: "ca", QUORATE_CLIENT_CERT_AUTH: "false" }, [], [false, undefined]],
+  [{ QUORATE_TRUSTED_CA_FILE: "ca" }, [], [undefined, undefined]],
+] as const)("a certificate's name logs in as on etcd: %j %j", async ([env, flags, expected]) => {
+  stub(env);
+  const command = (await server()).action(() => {});
+  await command.parseAsync(flags, { from: "user" });
+  const { clientCertAuth, commonNameAuth } = withEtcdCertAuth(command);
+  expect([clientCertAuth, commonNameAuth]).toEqual(expected);
 });
 
 async function globalsWith(...flags: readonly string[]): Promise<Globals> {
