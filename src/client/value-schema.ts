@@ -51,7 +51,8 @@ export type Validated<T> =
 
 /**
  * Returns a function that parses and validates key-values. `parse` turns a key-value into the validator's input. Throws
- * `INVALID_REQUEST` if the validator is neither a schema nor a function. The returned function throws it for a type guard.
+ * `INVALID_REQUEST` if the validator is neither a schema nor a function. The returned function throws it for a type guard,
+ * and for a function that returns nothing.
  */
 export function reader<T>(
   validator: Validator<T>,
@@ -70,8 +71,10 @@ export function eagerReader<T, K extends ValidatedKey>(
   const validated = (kv: K, input: unknown, result: StandardResult<T>): Validated<T> => {
     if (result.issues !== undefined) return invalid(kv, result.issues);
     // This is no invalid value, because a watcher would then keep the older one.
-    if (typeof result.value === "boolean" && result.value !== input && !isSchema(validator)) throw typeGuardError(kv);
-    return { value: result.value };
+    const { value } = result;
+    const isVerdict = (typeof value === "boolean" || value === undefined) && value !== input;
+    if (isVerdict && !isSchema(validator)) throw noValueError(kv, value);
+    return { value };
   };
   return (kv) => {
     const thrown = (cause: unknown): Validated<T> => invalid(kv, [{ message: messageOf(cause) }], cause);
@@ -92,10 +95,12 @@ function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
   return isObject(value) && typeof value.then === "function";
 }
 
-function typeGuardError({ key }: ValidatedKey): StoreError {
+function noValueError({ key }: ValidatedKey, returned: unknown): StoreError {
+  const what =
+    returned === undefined ? "nothing, as assertions do" : "a boolean that is not the value, as type guards do";
   return malformedRequest(
-    `the validator of ${quoted(key)} has returned a boolean that is not the value, as type guards do. ` +
-      "A validator returns the value, or throws. To convert a value to a boolean, use a schema",
+    `the validator of ${quoted(key)} has returned ${what}. ` +
+      `A validator returns the value, or throws. To convert a value to ${returned === undefined ? "undefined" : "a boolean"}, use a schema`,
   );
 }
 

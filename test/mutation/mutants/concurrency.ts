@@ -137,7 +137,7 @@ export const CONCURRENCY_MUTANTS: readonly Mutant[] = [
   config(
     "type-guard",
     "the result of a type guard replaces the value",
-    { in: "eagerReader", find: "result.value !== input", replace: "false" },
+    { in: "eagerReader", find: "value !== input", replace: "false" },
     "fails the call",
   ),
   timeout(

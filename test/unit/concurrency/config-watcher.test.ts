@@ -2,6 +2,7 @@ import * as v from "valibot";
 import { describe, expect, test, vi } from "vitest";
 import { op } from "../../../src/client/txn.ts";
 import { type ConfigUpdate, ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
+import { Queue } from "../../../src/concurrency/queue/queue.ts";
 import { failure, member, Stage } from "../../support/lock-member.ts";
 import { processWarnings } from "../../support/warnings.ts";
 
@@ -390,4 +391,19 @@ describe("a type guard as a validator", () => {
       expect(config.error).toMatchObject(REFUSED);
     }
   });
+});
+
+test("a validator that returns nothing is refused wherever one is accepted", async () => {
+  const { client } = await member();
+  await client.put("max", "10");
+  const refused = { code: "INVALID_REQUEST", message: expect.stringContaining("has returned nothing") };
+  const assertNumber = (value: unknown): void => void v.parse(v.number(), value);
+  expect(await failure(client.getJson("max", assertNumber))).toMatchObject(refused);
+  expect(await failure(client.getJson("max", async (value) => assertNumber(value)))).toMatchObject(refused);
+  expect(await failure(ConfigWatcher.open(client, "max", assertNumber))).toMatchObject(refused);
+  expect(await failure(new Queue<unknown>(client, "jobs", assertNumber).add(1))).toMatchObject(refused);
+  // A parser may find nothing, and a schema may convert.
+  await using empty = await ConfigWatcher.open(client, "max", (value) => value, { parse: () => undefined });
+  expect(empty.error).toBeUndefined();
+  expect(await client.getJson("max", v.fallback(v.undefined(), undefined))).toBeUndefined();
 });
