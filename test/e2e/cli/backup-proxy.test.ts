@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import { createServer as createProxy } from "node:http";
 import { createServer } from "node:https";
 import { connect } from "node:net";
-import { pipeline } from "node:stream";
+import { type Duplex, pipeline } from "node:stream";
 import { expect, onTestFinished, test } from "vitest";
 import { findBun } from "../../support/bun.ts";
 import { CertificateFolder, issue } from "../../support/certificates.ts";
@@ -14,9 +14,21 @@ import { binaryOf, nodeOf } from "../../support/registry.ts";
 
 const S3 = ["s3://bucket?", "<ListBucketResult><Name>bucket</Name></ListBucketResult>"] as const;
 const GCS = ["gs://bucket?", '{ "kind": "storage#objects" }'] as const;
+const AZURE = [
+  "az://bucket?account=account&",
+  '<EnumerationResults ContainerName="bucket"><Blobs /><NextMarker /></EnumerationResults>',
+] as const;
 
-/** An empty store, and a proxy in `HTTPS_PROXY` that leads only there. `list` returns whether it has used the proxy. */
-async function behindProxy(bucket: string, listing: string, runtime: RunOptions = {}) {
+/**
+ * An empty store, and a proxy in `HTTPS_PROXY` that leads only there. `list` returns whether it has used the proxy.
+ * Each tunnel takes the next of the `faults`, if one is left.
+ */
+async function behindProxy(
+  bucket: string,
+  listing: string,
+  runtime: RunOptions = {},
+  faults: ((client: Duplex) => unknown)[] = [],
+) {
   const [ca, metadata] = await Promise.all([CertificateFolder.make(), MetadataServer.start()]);
   onTestFinished(() => {
     ca.remove();
@@ -30,6 +42,7 @@ async function behindProxy(bucket: string, listing: string, runtime: RunOptions 
   let isUsed = false;
   const proxy = createProxy().on("connect", ({ headers }, client) => {
     isUsed = true;
+    if (faults.length > 0) return void faults.shift()!(client.on("error", () => {}));
     if (headers["proxy-authorization"] !== `Basic ${btoa("ada:p@ss")}`) {
       client.end("HTTP/1.1 407 Proxy Authentication Required\r\ncontent-length: 0\r\n\r\n");
       return;
@@ -64,15 +77,21 @@ async function behindProxy(bucket: string, listing: string, runtime: RunOptions 
 test.each([
   [...S3, false],
   [...GCS, false],
-  [
-    "az://bucket?account=account&",
-    '<EnumerationResults ContainerName="bucket"><Blobs /><NextMarker /></EnumerationResults>',
-    true,
-  ],
+  [...AZURE, true],
 ])("%s goes through HTTPS_PROXY on request", async (bucket, listing, isUsedAlways) => {
   const list = await behindProxy(bucket, listing);
   expect(await list({})).toEqual({ isUsed: isUsedAlways, error: undefined });
   expect(await list({ QUORATE_BACKUP_USE_PROXY: "true" })).toEqual({ isUsed: true, error: undefined });
+});
+
+test.each([S3, GCS, AZURE])("%s retries a tunnel that fails", async (bucket, listing) => {
+  const faults = [
+    (client: Duplex) => client.end("HTTP/1.1 503 Service Unavailable\r\n\r\n"),
+    (client: Duplex) => client.end(),
+  ];
+  const list = await behindProxy(bucket, listing, {}, faults);
+  expect(await list({ QUORATE_BACKUP_USE_PROXY: "true" })).toEqual({ isUsed: true, error: undefined });
+  expect(faults).toEqual([]);
 });
 
 for (const [name, find, ...words] of [
@@ -86,7 +105,7 @@ for (const [name, find, ...words] of [
     const executable = await find();
     if (executable === undefined) return skip(`needs ${name} from npm's registry`);
     const env = { QUORATE_BACKUP_USE_PROXY: "true" };
-    for (const [bucket, listing] of [S3, GCS]) {
+    for (const [bucket, listing] of [S3, GCS, AZURE]) {
       const list = await behindProxy(bucket, listing, { executable, program: [...words, MAIN] });
       expect(await list(env), bucket).toEqual({ isUsed: true, error: undefined });
       const { error } = await list(env, "hunter2");

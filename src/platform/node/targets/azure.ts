@@ -4,6 +4,7 @@
  * Without the SDK, we would have to sign requests and parse XML. Its `uploadStream` is not used, because it holds 48 MiB.
  */
 import { randomUUID } from "node:crypto";
+import type { Agent } from "node:https";
 import type { Readable } from "node:stream";
 import type * as Identity from "@azure/identity";
 import type * as Sdk from "@azure/storage-blob";
@@ -18,6 +19,7 @@ import {
   type ObjectStore,
   objectStoreTarget,
 } from "./object-store.ts";
+import { agentOfHttpsProxy } from "./proxy.ts";
 
 /** The SDK parses a page without a pause. Azure's default is 5,000. */
 const PAGE_BLOBS = 1_000;
@@ -32,23 +34,40 @@ const load = <T>(name: string): T => loadPackage<T>(name, "Azure", "@azure/stora
 
 /** Sends no request yet. Throws `BAD_CONFIG` if a package is not installed. */
 export function azureTarget({ bucket, prefix, endpoint, account }: AzureLocation, clock: Clock): BackupTarget {
-  const { ContainerClient, StorageSharedKeyCredential } = load<typeof Sdk>("@azure/storage-blob");
+  const { ContainerClient, newPipeline, StorageSharedKeyCredential } = load<typeof Sdk>("@azure/storage-blob");
   const url = `${endpoint ?? `https://${account}.blob.core.windows.net`}/${bucket}`;
   const { AZURE_STORAGE_KEY: key, AZURE_STORAGE_SAS_TOKEN: sas } = process.env;
-  // The SDK's retries would wait for up to 16 seconds.
-  const options = { retryOptions: { maxTries: 1 } };
+  const tunnel = /^https:/i.test(url) ? agentOfHttpsProxy(clock) : undefined;
+  const open = (address: string, credential?: Parameters<typeof newPipeline>[0]): Sdk.ContainerClient => {
+    // The SDK's retries would wait for up to 16 seconds.
+    const pipeline = newPipeline(credential, { retryOptions: { maxTries: 1 } });
+    if (tunnel !== undefined) pipeline.factories.push(replacingProxyAgent(tunnel));
+    return new ContainerClient(address, pipeline);
+  };
   const container = (): Sdk.ContainerClient => {
-    if (key) return new ContainerClient(url, new StorageSharedKeyCredential(account, key), options);
-    if (sas) return new ContainerClient(`${url}?${sas.trim().replace(/^\?/, "")}`, undefined, options);
+    if (key) return open(url, new StorageSharedKeyCredential(account, key));
+    if (sas) return open(`${url}?${sas.trim().replace(/^\?/, "")}`);
     const credential = renewedOnDemand(defaultCredential(), clock);
     if (/^http:/i.test(url)) {
       throw badConfig(
         "an http: endpoint needs AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, because Azure's other credentials need https:",
       );
     }
-    return new ContainerClient(url, credential, options);
+    return open(url, credential);
   };
   return objectStoreTarget(() => azureStore(container(), bucket, prefix), prefix, clock);
+}
+
+/** The SDK decides by itself whether a request takes the proxy, and then gives it an agent whose tunnels have no timeout. */
+function replacingProxyAgent(agent: Agent): Sdk.RequestPolicyFactory {
+  return {
+    create: (next) => ({
+      sendRequest(request) {
+        if (request.agent !== undefined) request.agent = agent;
+        return next.sendRequest(request);
+      },
+    }),
+  };
 }
 
 function defaultCredential(): Identity.TokenCredential {

@@ -17,7 +17,7 @@ const CHUNK_BYTES = 256 << 10;
 
 /** Sends no request yet. Throws `BAD_CONFIG` if google-auth-library is not installed. */
 export function gcsTarget({ bucket, prefix, endpoint }: Location, clock: Clock): BackupTarget {
-  const agent = proxyAgent();
+  const agent = proxyAgent(clock);
   const connect = (): ObjectStore =>
     gcsStore(googleClient(endpoint ?? "https://storage.googleapis.com", agent), bucket);
   return objectStoreTarget(connect, prefix, clock);

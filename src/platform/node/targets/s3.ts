@@ -19,7 +19,7 @@ export interface S3Location extends Location {
 export async function s3Target(location: S3Location, clock: Clock): Promise<BackupTarget> {
   const { bucket, prefix, endpoint } = location;
   const { S3 } = loadPackage<typeof Sdk>("@aws-sdk/client-s3", "S3");
-  const httpsAgent = proxyAgent();
+  const httpsAgent = proxyAgent(clock);
   const config = {
     ...(httpsAgent && { requestHandler: { httpsAgent } }),
     ...(endpoint === undefined ? {} : { endpoint }),
