@@ -19,11 +19,13 @@ import {
   SECOND_CLUSTER,
   silent,
 } from "../platform/log.ts";
+import { directoryOf } from "../platform/node/backup-url.ts";
+import { checkBuildOutput } from "../platform/node/build-output.ts";
 import { refuseEtcdDir } from "../platform/node/etcd-files.ts";
 import { runnableAnywhere } from "../platform/node/own-command.ts";
 import { requireRealTimers } from "../platform/node/real-time.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
-import { checkNewDir, hasShellSyntax } from "../platform/node/unexpanded-path.ts";
+import { checkNewDir, checkNewName, hasShellSyntax } from "../platform/node/unexpanded-path.ts";
 import type { Member } from "../protocol/key-value.ts";
 import {
   closeReplica,
@@ -153,7 +155,8 @@ export class Node implements AsyncDisposable {
       requireRealTimers();
       checkAddresses(options);
       checkPath("dir", options.dir);
-      checkNewDir("dir", options.dir ?? "");
+      if (options.dir !== undefined) checkNewDir("dir", options.dir);
+      checkNewName(options);
       refuseEtcdDir(options.dir);
       checkPath("backup.url", options.backup?.url);
       const {
@@ -171,6 +174,10 @@ export class Node implements AsyncDisposable {
       // Loaded only here, because it needs the code of all targets.
       if (hasShellSyntax(url)) await (await import("./new-target.ts")).checkNewTarget(url, signal);
       const log = withoutErrors(logger);
+      const warn = (message: string): void =>
+        options.log ? log.warn({}, message) : process.emitWarning(`quorate: ${message}`);
+      checkBuildOutput("dir", rest.dir, warn);
+      checkBuildOutput("backup.url", directoryOf(url), warn);
       // The member's code is loaded only in the thread that runs it (docs/internals/design/replicas.md#worker-thread).
       const threads = thread === true ? await import("./thread.ts") : undefined;
       const settings = autopilot === true ? {} : autopilot || undefined;

@@ -9,9 +9,10 @@ import type { Client } from "../client/client.ts";
 import { SNAPSHOT } from "../client/client.ts";
 import { warnOfIgnoredOptions } from "../client/ignored-options.ts";
 import type { SnapshotOptions } from "../client/snapshot.ts";
+import { checkBuildOutput } from "../platform/node/build-output.ts";
 import { readFileChunks, writeFileAtomically } from "../platform/node/files.ts";
 import { checkPath } from "../platform/node/stray-characters.ts";
-import { checkNewDir } from "../platform/node/unexpanded-path.ts";
+import { checkNewDir, checkNewName } from "../platform/node/unexpanded-path.ts";
 import { STATIC_MEMBERS, type StaticMember } from "../raft-host/options.ts";
 import type { SnapshotSummary } from "../storage/snapshot-file.ts";
 import type { OpenSnapshot } from "./open-snapshot.ts";
@@ -207,6 +208,7 @@ export async function restoreFrom(
   options: Omit<RestoreSnapshotOptions, "file">,
 ): Promise<RestoredMember> {
   const { dir, name = "default", peers, clusterToken, bumpRevision, markCompacted, withoutUsers } = options;
+  checkNewName(options);
   const { nodeWorld, restoreDataDir } = await storage();
   const world = nodeWorld({ dir });
   const restored = await restoreDataDir(world, read, {
@@ -226,6 +228,7 @@ export async function restoreFrom(
 /** Throws if `restoreSnapshot` would reject this directory. Check all directories before restoring the first. */
 export async function requireNewDir(dir: string): Promise<void> {
   checkNewDir("dir", dir);
+  checkBuildOutput("dir", dir);
   const { nodeWorld, requireEmpty } = await storage();
   return requireEmpty(nodeWorld({ dir }));
 }

@@ -1,14 +1,17 @@
 /** What a variable or a file does to an option: quotes, line ends, and numbers instead of text. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readdirSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { posixWord, shellWord } from "../../src/base/shell-word.ts";
 import { checkNewTarget } from "../../src/embed/new-target.ts";
-import { connect, listBackups, Node, restoreSnapshot, withLock } from "../../src/index.ts";
+import { connect, listBackups, Node, restoreSnapshot, saveSnapshot, withLock } from "../../src/index.ts";
+import { hasShellSyntax } from "../../src/platform/node/unexpanded-path.ts";
 import { temporaryDir } from "../support/directory.ts";
 import { listen } from "../support/listen.ts";
+import { freeBlock } from "../support/ports.ts";
+import { processWarnings } from "../support/warnings.ts";
 
 const refusal = (message: RegExp) => ({ code: "BAD_CONFIG", message: expect.stringMatching(message) });
 
@@ -34,7 +37,19 @@ test("if data exists under the odd name, the error says how to move it", async (
 
 const LITERAL = /has a ~, a variable or a comment/;
 
-test.for(["data # note", "data\t# a/b", "~/data", "$\u007bHOME}", "a-$\u007bENV}/data", "$HOME/data"])(
+const VARIABLES = [
+  "$\u007bHOME}",
+  "a-$\u007bENV}/data",
+  "$HOME/data",
+  "$(VOLUME)/data",
+  "$(pwd)",
+  "$S3_MOUNT/data",
+  "data-$POD",
+  "%APPDATA%/data",
+  "%CD%",
+];
+
+test.for(["data # note", "data\t# a/b", "~/data", ...VARIABLES])(
   "no store or target is created at %j, but one that exists opens",
   async (odd) => {
     const parent = temporaryDir();
@@ -44,7 +59,7 @@ test.for(["data # note", "data\t# a/b", "~/data", "$\u007bHOME}", "a-$\u007bENV}
       await expect(restoreSnapshot({ file: "a.snap", dir: path })).rejects.toMatchObject(refusal(LITERAL));
     }
     for (const url of [`file:${odd}`, `file:${dir}`, `file://${dir}`])
-      await expect(Node.open({ backup: { url } })).rejects.toMatchObject(refusal(LITERAL));
+      await expect(Node.open({ backup: { url } })).rejects.toMatchObject(refusal(/a variable or|no %VARIABLE%/));
     expect(readdirSync(parent)).toEqual([]);
     mkdirSync(dir, { recursive: true });
     await checkNewTarget(`file:${dir}`, undefined);
@@ -52,6 +67,60 @@ test.for(["data # note", "data\t# a/b", "~/data", "$\u007bHOME}", "a-$\u007bENV}
     expect(await node.client().getText("a")).toBeUndefined();
   },
 );
+
+test.for([
+  "s3://b/%C3%A9t%C3%A9",
+  "s3://b/%24HOME",
+  "file:///a%20b%20c",
+  "100%/data",
+  "\\\\host\\c$\\data",
+  "routes/$id",
+  "PROGRA~1",
+])("%j has no shell syntax", (text) => expect(hasShellSyntax(text)).toBe(false));
+
+test.for(["n1 # first", "$(POD_NAME)"])(
+  "no new member gets the name %j, but an existing one keeps it",
+  async (name) => {
+    const dir = join(temporaryDir(), "data");
+    for (const more of [{}, { dir }, { dir, autopilot: true }])
+      await expect(Node.open({ name, ...more })).rejects.toMatchObject(refusal(/name of a new member has a ~/));
+    expect(existsSync(dir)).toBe(false);
+    // A name that is listed too is meant.
+    const peers = [{ name, peerUrl: `ws://127.0.0.1:${await freeBlock(1)}` }];
+    const file = join(temporaryDir(), "a.snap");
+    {
+      await using node = await Node.open({ name, dir, peers });
+      await saveSnapshot(node.client(), file);
+    }
+    await expect(restoreSnapshot({ file, name, dir: `${dir}2` })).rejects.toMatchObject(refusal(LITERAL));
+    await using node = await Node.open({ name, dir });
+    expect(node.name).toBe(name);
+  },
+);
+
+test("no store or target is created below .next, but one that exists opens with a warning", async () => {
+  const project = temporaryDir();
+  const [built, moved] = [join(project, "standalone"), join(project, ".next")];
+  const optionsIn = (parent: string) => ({ dir: join(parent, "data"), backup: { url: `file:${parent}/backups` } });
+  const { dir, backup } = optionsIn(moved);
+  // An application often makes the directory itself.
+  mkdirSync(dir, { recursive: true });
+  const deleted = refusal(/the next build of Next.js deletes/);
+  await expect(Node.open({ dir })).rejects.toMatchObject(deleted);
+  await expect(Node.open({ backup })).rejects.toMatchObject(deleted);
+  await expect(restoreSnapshot({ file: "a.snap", dir })).rejects.toMatchObject(deleted);
+  expect(readdirSync(moved, { recursive: true })).toEqual(["data"]);
+  {
+    await using node = await Node.open(optionsIn(built));
+    await node.client().put("a", "kept");
+  }
+  rmSync(moved, { recursive: true });
+  renameSync(built, moved);
+  const warnings = processWarnings();
+  await using node = await Node.open({ dir, backup });
+  expect(await node.client().getText("a")).toBe("kept");
+  await expect.poll(() => warnings.join()).toMatch(/dir is .* move the directory.*backup.url is /);
+});
 
 test("nor is such a target created in a bucket, unless the bucket cannot tell", async () => {
   vi.stubEnv("AWS_ACCESS_KEY_ID", "id");

@@ -16,6 +16,7 @@ import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
 import type { Client } from "../../client/client.ts";
 import { addressesOf } from "../../embed/addresses.ts";
 import type { ClientTls, MemberTls } from "../../embed/tls.ts";
+import { checkBuildOutput } from "../../platform/node/build-output.ts";
 import { LOCK } from "../../platform/node/directory-lock.ts";
 import { NodeDisk } from "../../platform/node/disk.ts";
 import { quoted, runnableAnywhere } from "../../platform/node/own-command.ts";
@@ -105,6 +106,7 @@ export async function runCluster(options: LaunchOptions): Promise<void> {
   const cluster = await resolveLayout(options, file);
   requireProtectedListeners(cluster);
   checkNewDir("the data directory", options.dir ?? cluster.dir);
+  checkBuildOutput("the data directory", cluster.dir);
   for (const { name, dir } of cluster.members) checkNewDir(`the data directory of ${name}`, dir);
   const isNew = !existsSync(cluster.dir);
   // Without this lock, two concurrent launchers would each start some of the members.

@@ -3,6 +3,7 @@ import { existsSync } from "node:fs";
 import { hostname } from "node:os";
 import { join, resolve } from "node:path";
 import type { Command } from "commander";
+import { checkBuildOutput } from "../../platform/node/build-output.ts";
 import { checkNewDir } from "../../platform/node/unexpanded-path.ts";
 import { nodeWorld } from "../../platform/node/world.ts";
 import { probeDataDir } from "../../storage/data-dir.ts";
@@ -57,6 +58,7 @@ export async function dataDirOf(command: Command): Promise<string> {
   const dir = dirOf(options);
   const variable = variableOf(command, "dir");
   checkNewDir(variable ?? "the data directory", options.dir ?? dir);
+  checkBuildOutput(variable ?? "the data directory", dir);
   if (options.defaultDir !== undefined) {
     const isByFlag = options.dir !== undefined && variable === undefined;
     if (isByFlag || (await hasData(dir)) || !(await hasData(options.defaultDir))) return dir;

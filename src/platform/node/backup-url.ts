@@ -21,11 +21,19 @@ export function relativePathOf(text: string): string | undefined {
   return path === undefined || isAbsolute(path) ? undefined : path;
 }
 
-/** The directory of a "file:" URL. Undefined for any other text. */
+/** The directory of a "file:" URL. Undefined for any other text. Throws `BAD_CONFIG` for a malformed escape. */
 export function directoryOf(text: string): string | undefined {
   const url = URL.canParse(text) ? new URL(text) : undefined;
   if (url?.protocol !== "file:" || url.host !== "" || text === "file:") return undefined;
-  return text.startsWith("file://") ? fileURLToPath(url) : resolve(text.slice("file:".length));
+  if (!text.startsWith("file://")) return resolve(text.slice("file:".length));
+  try {
+    return fileURLToPath(url);
+  } catch (cause) {
+    throw badConfig(
+      "the backup URL is no valid file: URL. quorate expands no %VARIABLE%. Write a percent sign as %25",
+      cause,
+    );
+  }
 }
 
 /** Does not touch the target yet. Throws `BAD_CONFIG`, without quoting the URL: a user may have put a password there. */

@@ -3,10 +3,11 @@
  * directory. A member would start empty beside its volume. An existing directory may have any name.
  */
 import { existsSync } from "node:fs";
-import { isAbsolute, resolve, sep } from "node:path";
+import { isAbsolute, join, resolve, sep } from "node:path";
 import { badConfig } from "../../base/errors.ts";
 
-const SHELL_SYNTAX = /(^|[\\/:])(~([\\/]|$)|\$[A-Z_]+([\\/]|$))|\$\{|\s#/;
+/** `~/`, `$NAME`, `${`, `$(`, `%NAME%` or a comment. In a URL, two hexadecimal digits follow each `%`, as in `%C3%A9`. */
+const SHELL_SYNTAX = /(^|[\\/:])~([\\/]|$)|\$[A-Z_{(]|%[A-Za-z_][\w()]*%(?![\dA-Fa-f]{2})|\s#/;
 
 /** Whether only a shell would understand a part of this path or URL. */
 export function hasShellSyntax(text: string): boolean {
@@ -27,4 +28,21 @@ export function checkNewDir(what: string, given: string, path: string = given): 
   if (existsSync((isAbsolute(path) && last >= 0 ? names.slice(0, last + 1) : names).join(sep))) return;
   const advice = "Write the plain path. If you mean this name, create the directory first";
   throw badConfig(`${what} ${SHELL_SYNTAX_CAUSE}: ${JSON.stringify(given)}. ${advice}`);
+}
+
+interface Named {
+  readonly name?: string | undefined;
+  readonly dir?: string | undefined;
+  readonly peers?: readonly { readonly name: string }[] | undefined;
+}
+
+/**
+ * Throws `BAD_CONFIG` if a new member would get such a name. The name decides the member's id, and all replicas would share an
+ * unexpanded one. A name that is in the list of members too is meant as it is.
+ */
+export function checkNewName({ name = "", dir, peers }: Named): void {
+  if (!hasShellSyntax(name) || peers?.some((peer) => peer.name === name)) return;
+  // A member has the first file, and a spare the second.
+  if (dir !== undefined && ["tail", "cluster"].some((file) => existsSync(join(dir, file)))) return;
+  throw badConfig(`the name of a new member ${SHELL_SYNTAX_CAUSE}: ${JSON.stringify(name)}. Write the plain name`);
 }

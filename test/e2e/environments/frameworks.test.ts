@@ -116,7 +116,9 @@ it("Jest tests browser code with jsdom", { ...LONG_TIMEOUT, tags: ["nightly"] },
 it("hot-reloaded code reuses the open member", async () => {
   const dir = temporaryDir();
   withPackages(dir, "quorate");
-  writeFileSync(join(dir, "member.mjs"), codeBlockAfter("embedding.md", "## In Next.js and other frameworks"));
+  const code = codeBlockAfter("embedding.md", "## In Next.js and other frameworks");
+  expect(code).toContain('dir: "/var/lib/shop/data"');
+  writeFileSync(join(dir, "member.mjs"), code.replace('"/var/lib/shop/data"', JSON.stringify(join(dir, "data"))));
   const program = `import { Node } from "quorate";
     const [before, after] = [await import("./member.mjs?1"), await import("./member.mjs?2")];
     await (await before.openMember()).client().put("greeting", "hello");

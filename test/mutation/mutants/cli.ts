@@ -29,6 +29,18 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     probe: { kind: "rule", file: "test/unit/cli/environment.test.ts", name: "each setting of" },
   },
   {
+    id: "certificate-name-logs-in",
+    what: "a certificate's name logs in, although it would not on etcd",
+    edits: [{ in: "withEtcdCertAuth", find: "options.commonNameAuth ?? false", replace: "options.commonNameAuth" }],
+    probe: { kind: "rule", file: "test/unit/cli/environment.test.ts", name: "logs in as on etcd" },
+  },
+  {
+    id: "store-in-build-output",
+    what: "a store is created where the next build deletes it",
+    edits: [{ in: "checkBuildOutput", find: "!hasFiles", replace: "false" }],
+    probe: { kind: "rule", file: "test/integration/typing-mistakes.test.ts", name: "created below" },
+  },
+  {
     id: "stray-character-passes",
     what: "a path with a stray quote or line end starts an empty store",
     edits: [{ in: "checkPath", find: "clean === given", replace: "true" }],
