@@ -10,7 +10,9 @@ const PAGE_BYTES = 1 << 20;
  * etcd limits pages only by the number of keys. So each page requests as many keys as would fit if their values were as
  * large as the previous ones. The first page requests few, because nothing is known yet.
  */
-const FIRST_KEYS = 10;
+const FIRST_KEYS = 16;
+/** A page has at most this many times the keys of the one before, because the caller may stop at its first key. */
+const GROWTH_MAX = 16;
 const KEYS_MAX = 4_096;
 
 /**
@@ -45,7 +47,7 @@ export async function* pagesOf(
     if (last !== undefined) key = following(last.key);
     const bytes = kvs.reduce((sum, each) => sum + each.key.length + each.value.length, 1);
     most = Math.min(KEYS_MAX, 2 * most);
-    keys = Math.max(1, Math.min(most, Math.floor((kvs.length * PAGE_BYTES) / bytes)));
+    keys = Math.max(1, Math.min(most, GROWTH_MAX * limit, Math.floor((kvs.length * PAGE_BYTES) / bytes)));
     yield page;
     if (!more || last === undefined || left === 0) return;
   }

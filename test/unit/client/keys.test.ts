@@ -42,7 +42,7 @@ describe("list", () => {
       kv.key.fill(0);
     }
     expect(seen).toEqual(keys);
-    expect(asked().filter(({ kind }) => kind === "range")).toHaveLength(2);
+    expect(asked().filter(({ kind }) => kind === "range")).toHaveLength(3);
     const names: string[] = [];
     for await (const kv of client.namespace("a/").list("", { keysOnly: true })) names.push(kv.keyText());
     expect(names).toEqual(keys.slice(0, -1).map((key) => key.slice(2)));
@@ -67,7 +67,7 @@ describe("list", () => {
     for await (const _ of client.list("a/")) count += 1;
     expect(count).toBe(300);
     const limits = asked().flatMap((request) => (request.kind === "range" ? [request.limit] : []));
-    expect(limits).toEqual([10, ...Array.from({ length: 9 }, () => 34)]);
+    expect(limits).toEqual([16, ...Array.from({ length: 9 }, () => 34)]);
   });
 
   test("stops at once when its signal aborts", async () => {

@@ -38,8 +38,14 @@ test("an oversized page is retried with fewer keys, and no key is missing", asyn
   for await (const { result } of pagesOf(all, ask)) keys.push(...result.kvs.map(({ key }) => String(key)));
   expect(keys).toEqual(STORE.map(({ key }) => String(key)));
   // Each rejected page costs etcd gigabytes, so few pages may be rejected.
-  expect(requests.slice(0, 9).map(({ limit }) => limit)).toEqual([10, 4_096, 512, 1_024, 128, 256, 512, 64, 128]);
+  expect(requests.slice(0, 9).map(({ limit }) => limit)).toEqual([16, 256, 4_096, 512, 1_024, 128, 256, 32, 64]);
   expect(requests.slice(1).every((page) => page.revision === 7 || page === requests[1])).toBe(true);
+});
+
+test("a caller that stops early has not paid for a large page", async () => {
+  const sizes: number[] = [];
+  for await (const { result } of pagesOf(all, read)) if (sizes.push(result.kvs.length) === 2) break;
+  expect(sizes).toEqual([16, 256]);
 });
 
 test("a limit applies to all pages together", async () => {
