@@ -2,6 +2,7 @@
 import { EMPTY } from "../base/bytes.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeRequest, SortTarget } from "../protocol/requests.ts";
+import type { PagedRead } from "./paged-read.ts";
 import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { type Store, sizeOf } from "./store.ts";
@@ -11,15 +12,17 @@ import { type Budget, type Slices, sortByBytes, sortInSlices } from "./time-slic
 interface RankedRecord {
   /** The number to sort by. */
   readonly rank: number;
+  /** The key's number in the index. It stays valid between slices, because the key is live at the revision of the read. */
+  readonly key: number;
   readonly main: number;
   readonly sub: number;
   /** `sizeOf` the key-value, with its value. */
   readonly bytes: number;
-  /** The result itself, if it is known already. */
+  /** The result itself, if a sort by value has read it. */
   readonly kv: KeyValue | undefined;
 }
 
-/** The memory of a `RankedRecord`, or the overhead of a key-value. */
+/** The memory of a `RankedRecord`. */
 const RANKED_BYTES = 128;
 /** Discarding sorts the records without yielding, so it is only for a `limit` up to this. */
 const DISCARDING_LIMIT_MAX = 512;
@@ -28,6 +31,8 @@ const DISCARD_AT_MIN = 256;
 
 export class SortedRecords {
   readonly #store: Store;
+  /** The revision of the read. */
+  readonly #at: number;
   readonly #budget: Budget;
   readonly #resultLimit: ResultLimit;
   readonly #target: SortTarget;
@@ -41,8 +46,9 @@ export class SortedRecords {
   /** The memory of `#records`. */
   #bytes = 0;
 
-  constructor(store: Store, request: RangeRequest, budget: Budget, resultLimit: ResultLimit) {
+  constructor(store: Store, request: RangeRequest, at: number, budget: Budget, resultLimit: ResultLimit) {
     this.#store = store;
+    this.#at = at;
     this.#budget = budget;
     this.#resultLimit = resultLimit;
     this.#target = request.sortTarget ?? "key";
@@ -56,16 +62,30 @@ export class SortedRecords {
   /** Call it in key order. Returns false if the records need more memory than the result limit allows. */
   add(key: number, record: number): boolean {
     const store = this.#store;
-    const kv = this.#keysOnly && this.#target !== "value" ? store.keyInMemory(key, record) : undefined;
     const { keys } = store;
     const [main, sub] = [keys.mainOf(key, record), keys.subOf(key, record)];
-    const one = { rank: this.#rankOf(key, record), main, sub, bytes: store.sizeAt(key, record), kv };
-    this.#hold(memoryOf(one));
+    const one = { rank: this.#rankOf(key, record), key, main, sub, bytes: store.sizeAt(key, record), kv: undefined };
+    this.#hold(RANKED_BYTES);
     if (this.#records.push(one) === this.#discardAt) this.#discard();
     return this.#resultLimit.mayHold(this.#bytes);
   }
 
-  /** The first `limit` key-values, as far as the result limit allows. Call it once, after the last `add`. */
+  /** Adds the first `limit` records to `read`, as far as the result limit allows. Call it once, after the last `add`. */
+  *addTo(read: PagedRead): Slices<void> {
+    const [{ keys }, budget] = [this.#store, this.#budget];
+    const sorted = this.#resultLimit.wanted ? yield* this.#sort() : [];
+    // Each record is freed as the pages grow, so that the values of a sort are not in memory twice.
+    sorted.splice(this.#limit);
+    for (sorted.reverse(); sorted.length > 0;) {
+      const { key, kv } = sorted.pop()!;
+      this.#hold(-RANKED_BYTES);
+      if (!read.add(key, keys.findLive(key, this.#at), kv?.value)) break;
+      if (--budget.left <= 0) yield;
+    }
+    this.#hold(-this.#bytes);
+  }
+
+  /** Like `addTo`, but returns the key-values as objects. */
   *read(): Slices<KeyValue[]> {
     const kvs: KeyValue[] = [];
     const budget = this.#budget;
@@ -105,10 +125,10 @@ export class SortedRecords {
       this.#target === "key"
         ? records.splice(0, records.length - this.#limit)
         : records.sort(this.#byRank).splice(this.#limit);
-    for (const one of discarded) this.#hold(-memoryOf(one));
+    this.#hold(-RANKED_BYTES * discarded.length);
   }
 
-  *#sort(): Slices<readonly RankedRecord[]> {
+  *#sort(): Slices<RankedRecord[]> {
     if (this.#target === "value") return yield* this.#sortByValue();
     if (this.#target === "key") return this.#sign < 0 ? this.#records.reverse() : this.#records;
     return yield* sortInSlices(this.#records, this.#byRank, this.#budget);
@@ -136,8 +156,8 @@ export class SortedRecords {
       start += batch.length;
       const kvs = yield* unread.readKeyValues(this.#store.records, budget);
       for (let at = 0; at < batch.length; at++) {
-        const { rank, main, sub, bytes } = batch[at]!;
-        kept.push({ rank, main, sub, bytes, kv: kvs[at] });
+        const { rank, key, main, sub, bytes } = batch[at]!;
+        kept.push({ rank, key, main, sub, bytes, kv: kvs[at] });
         if (--budget.left <= 0) yield;
       }
       if (kept.length >= 2 * limit) {
@@ -156,9 +176,9 @@ export class SortedRecords {
   }
 
   /** Only if the record was read for the sort, or the request wants no values. */
-  #keyValueOf({ main, sub, kv }: RankedRecord): KeyValue {
+  #keyValueOf({ key, kv }: RankedRecord): KeyValue {
     if (kv !== undefined) return this.#keysOnly ? { ...kv, value: EMPTY } : kv;
-    return this.#store.records.readWithoutValue(main, sub);
+    return this.#store.keyAt(key, this.#store.keys.findLive(key, this.#at));
   }
 }
 
@@ -168,7 +188,3 @@ export function limitOf({ limit = 0 }: RangeRequest): number {
 }
 
 const valueIn = ({ kv }: RankedRecord): Uint8Array => kv!.value;
-
-function memoryOf({ kv }: RankedRecord): number {
-  return RANKED_BYTES + (kv === undefined ? 0 : RANKED_BYTES + sizeOf(kv));
-}

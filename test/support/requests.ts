@@ -31,7 +31,7 @@ const often = oneIn(2);
 const rarely = oneIn(4);
 const seldom = oneIn(12);
 
-const range: fc.Arbitrary<RangeRequest> = fc.record({
+export const range: fc.Arbitrary<RangeRequest> = fc.record({
   kind: fc.constant("range"),
   key: key.map(bytes),
   rangeEnd: often(rangeEnd),

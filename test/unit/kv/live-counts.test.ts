@@ -86,6 +86,12 @@ test(`counts and pages agree with a scan of all keys, at every revision (seed ${
           .filter(isLive)
           .join(),
       ).toBe(live.join());
+      expect(
+        keys
+          .page(...range, Infinity, at, true)
+          .filter(isLive)
+          .join(),
+      ).toBe(live.toReversed().join());
     }
   });
   await fc.assert(property, { seed, numRuns: 60 });
@@ -99,11 +105,13 @@ test("pages of any size find the few live keys among many deleted ones, in order
   for (const max of [1, 2, 5, Infinity]) {
     for (let low = 0; low < KEYS; low += 350) {
       const high = low + (max === Infinity ? 2_100 : 140);
-      const page = keys.page(bytes(nameOf(low)), bytes(nameOf(high)), max, 2);
-      const wanted = all.filter((i) => i % 70 === 0 && i >= low && i < high).sort((a, b) => a - b);
-      expect(page.filter((key) => keys.isLive(key)).map((key) => keys.nameOf(key))).toEqual(
-        wanted.slice(0, max).map((i) => bytes(nameOf(i))),
-      );
+      for (const sign of [1, -1]) {
+        const page = keys.page(bytes(nameOf(low)), bytes(nameOf(high)), max, 2, sign < 0);
+        const wanted = all.filter((i) => i % 70 === 0 && i >= low && i < high).sort((a, b) => sign * (a - b));
+        expect(page.filter((key) => keys.isLive(key)).map((key) => keys.nameOf(key))).toEqual(
+          wanted.slice(0, max).map((i) => bytes(nameOf(i))),
+        );
+      }
     }
   }
 });
@@ -143,6 +151,14 @@ test("the first key and the count of a large range cost a few leaves, also behin
   expect(inOneSlice(member, { limit: 1 })).toEqual(rest);
   member.reload();
   expect(inOneSlice(member, { limit: 1 })).toEqual(rest);
+});
+
+test("the last key of a large range costs a few leaves, also before deleted keys", () => {
+  const member = filled();
+  const last = { limit: 1, sortOrder: "descend" } as const;
+  expect(inOneSlice(member, last)).toEqual({ first: bytes(nameOf(MANY - 1)), count: MANY, more: true });
+  member.ask(del(nameOf(1_000), nameOf(MANY)));
+  expect(inOneSlice(member, last)).toEqual({ first: bytes(nameOf(999)), count: 1_000, more: true });
 });
 
 test("a count is that of its revision, although keys are deleted and created between its slices", () => {

@@ -5,7 +5,7 @@ import { describe, expect, test } from "vitest";
 import { prng, randomInt } from "../../../src/base/prng.ts";
 import type { Request, RequestOp } from "../../../src/protocol/requests.ts";
 import { budget } from "../../support/budget.ts";
-import { program, put, request } from "../../support/requests.ts";
+import { program, put, range, request } from "../../support/requests.ts";
 import { testSeed } from "../../support/seed.ts";
 import { bytes, finishRead, Member, resultOrCode, show } from "../../support/state.ts";
 import { Model } from "./model.ts";
@@ -47,6 +47,37 @@ describe("Store", () => {
         ...["compact", "deleteRange", "hashKv", "put", "range", "txn"],
       ].sort(),
     );
+  });
+
+  test(`a descending range matches the model, also in a transaction that reads or writes (seed ${seed})`, async () => {
+    const descending = fc.tuple(range, fc.nat(4), fc.constantFrom("\0", "c")).map(
+      ([one, limit, end]): RequestOp => ({
+        ...one,
+        limit,
+        rangeEnd: bytes(end),
+        sortTarget: "key",
+        sortOrder: "descend",
+      }),
+    );
+    let limited = 0;
+    const ranges = fc.array(descending, { minLength: 4 });
+    const property = fc.property(
+      program,
+      ranges,
+      put,
+      fc.integer({ min: 1, max: 6 }),
+      (requests, reads, write, steps) => {
+        const [member, model] = [new Member(), new Model()];
+        const txnOf = (...success: RequestOp[]): Request => ({ kind: "txn", compare: [], success, failure: [] });
+        for (const one of [...requests, ...reads.flatMap((read) => [read, txnOf(read), txnOf(write, read)])]) {
+          const expected = model.run(one);
+          expect(resultOrCode(() => member.ask(one, steps))).toEqual(expected);
+          if (reads.includes(one as RequestOp) && "more" in expected && expected.more) limited += 1;
+        }
+      },
+    );
+    await fc.assert(property, { seed, numRuns: budget(50, 400) });
+    expect(limited).toBeGreaterThan(0);
   });
 
   test("applies or rejects every transaction of three writes to two keys as the model does", () => {
@@ -91,12 +122,21 @@ describe("Store", () => {
       fc.property(
         fc.array(put, { minLength: 8, maxLength: 30, size: "max" }),
         fc.integer({ min: 1, max: 6 }),
-        (puts, steps) => {
+        fc.constantFrom("key", "mod", "value"),
+        fc.constantFrom("ascend", "descend"),
+        (puts, steps, sortTarget, sortOrder) => {
           const member = new Member();
           for (const one of puts) resultOrCode(() => member.ask(one));
           const { revision } = member.machine;
           const at = Math.max(1, revision - 3);
-          const request = { kind: "range", key: bytes("a"), rangeEnd: bytes("\0"), revision: at } as const;
+          const request = {
+            kind: "range",
+            key: bytes("a"),
+            rangeEnd: bytes("\0"),
+            revision: at,
+            sortTarget,
+            sortOrder,
+          } as const;
           const expected = kvsOf(member, request);
           const read = member.machine.startRange(request);
           const early = read.step(steps);

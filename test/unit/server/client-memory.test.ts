@@ -151,7 +151,7 @@ test.each(["quorate", "etcd"] as const)(
     const node = await openNode({ maxClientMemoryBytes: 1 << 20 });
     const keys = Array.from({ length: 4_000 }, (_, i) => `${1_000 + i}`);
     for (let i = 0; i < keys.length; i += 100) {
-      const puts = keys.slice(i, i + 100).map((key) => op.put(key, ""));
+      const puts = keys.slice(i, i + 100).map((key) => op.put(key, key < "1016" ? "x".repeat(250) : ""));
       await node
         .client()
         .txn()
@@ -161,10 +161,15 @@ test.each(["quorate", "etcd"] as const)(
     const client = await openClient({ endpoints: [httpUrl(node.clientUrl!)], protocol });
     const [all, sort] = [{ prefix: true }, { by: "mod" }] as const;
     expect((await client.get("", { ...all, sort })).kvs.map((kv) => kv.keyText())).toEqual(keys);
-    // This result consists of objects, which take more than the budget.
-    await expect(client.get("", { ...all, sort, limit: keys.length })).rejects.toMatchObject({
-      code: "TOO_MANY_REQUESTS",
-    });
+    expect((await client.get("", { ...all, sort, limit: keys.length })).kvs).toHaveLength(keys.length);
+    // Short lists consist of objects, which together take more than the budget.
+    const gets = Array.from({ length: 128 }, () => op.get("", { ...all, limit: 16 }));
+    await expect(
+      client
+        .txn()
+        .then(...gets)
+        .commit(),
+    ).rejects.toMatchObject({ code: "TOO_MANY_REQUESTS" });
     expect((await client.delete("", { ...all, prevKv: true })).prevKvs.map((kv) => kv.keyText())).toEqual(keys);
   },
 );
