@@ -50,7 +50,7 @@ const REJECTIONS: Readonly<Record<string, string>> = {
   "cleo@example.org": "552 the message is too large",
 };
 for (const [i, to] of Object.keys(REJECTIONS).entries())
-  await mails.add({ to, invoice: 4_711 + i }, { id: `invoice-${4_711 + i}`, group: to.split("@")[0] });
+  await mails.add({ to, invoice: 4_711 + i }, { group: to.split("@")[0] });
 for (let i = 0; i < 3; i++) {
   void mails.work(async ({ data }) => {
     if (data.to in REJECTIONS) throw new JobError(REJECTIONS[data.to]!, { retry: false });
@@ -95,7 +95,7 @@ for (const [part, sign, colorScheme] of [
   ["keys/shop/config/checkout", "Show secrets", "dark"],
   ["locks", "scheduler", "light"],
   ["changes?find=jobs/", "jobs/7", "dark"],
-  ["queues/queues/mail", "invoice-4711", "light"],
+  ["queues/queues/mail", "the mailbox is full", "light"],
 ] as const) {
   const page = await browser.newPage({
     colorScheme,

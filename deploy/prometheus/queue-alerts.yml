@@ -11,11 +11,29 @@ groups:
           action: "`quorate queue failed` shows their errors. Fix the cause, and then retry or remove them."
 
       - alert: QuorateJobsWaitLong
-        expr: max by (job, queue) (quorate_queue_ready_age_seconds) > 600
+        # A job of low priority is meant to wait for the others, so it gets an hour.
+        expr: |
+          max by (job, queue, priority) (quorate_queue_ready_age_seconds{priority!="low"}) > 600
+            or max by (job, queue, priority) (quorate_queue_ready_age_seconds{priority="low"}) > 3600
         labels: { severity: warning }
         annotations:
-          summary: "a job of {{ $labels.queue }} has waited more than ten minutes for a worker"
+          summary: "a job of {{ $labels.queue }} has waited {{ $value | humanizeDuration }} for a worker"
           action: Look for hung jobs with `quorate queue list --state running`, and for a full store. Otherwise add workers, or raise their concurrency.
+
+      - alert: QuorateGroupBlocked
+        expr: max by (job, queue) (quorate_queue_group_age_seconds) > 7200
+        labels: { severity: warning }
+        annotations:
+          summary: "a group of {{ $labels.queue }} has had the same first job for two hours"
+          action: The web UI shows that job and its error. So does `quorate queue list`, in the state delayed or running.
+
+      - alert: QuorateJobsRetryLong
+        # Only the workers count this, so they must serve `client.metrics()`.
+        expr: sum by (job, queue) (increase(quorate_client_job_long_retries_total[2h])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "a job of {{ $labels.queue }} is still retried six hours after its first failure"
+          action: "`quorate queue list --state delayed` shows its error. Fix the cause, or let the function give up by `retryingMs`."
 
       - alert: QuorateJobsWithoutWorker
         # Without a worker, the new jobs of a group stay held, and those of a crashed worker stay running.

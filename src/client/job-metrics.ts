@@ -6,6 +6,7 @@ const COUNTERS = {
   finished: ["quorate_client_jobs_finished_total", "jobs that this client has finished"],
   attemptsFailed: ["quorate_client_job_attempts_failed_total", "failed attempts of jobs"],
   failed: ["quorate_client_jobs_failed_total", "jobs that this client has moved to the failed jobs"],
+  longRetries: ["quorate_client_job_long_retries_total", "retries that are due over six hours after the first failure"],
 } as const;
 /** An application may have a queue for each tenant. Further queues share one series, with an empty label. */
 const QUEUES_MAX = 100;
@@ -30,7 +31,13 @@ export class JobMetrics {
   of(name: string): QueueMetrics {
     const queue = this.#queues.has(name) || this.#queues.size < QUEUES_MAX ? name : "";
     const observeWait = (ms: number): void => this.#waits.observe(ms / 1_000, queue);
-    const metrics = this.#queues.get(queue) ?? { finished: 0, attemptsFailed: 0, failed: 0, observeWait };
+    const metrics = this.#queues.get(queue) ?? {
+      finished: 0,
+      attemptsFailed: 0,
+      failed: 0,
+      longRetries: 0,
+      observeWait,
+    };
     this.#queues.set(queue, metrics);
     return metrics;
   }

@@ -25,6 +25,7 @@ import { connectChannel } from "../../src/transport/channel/client-channel.ts";
 import { WebSocketNetwork } from "../../src/transport/node/websocket.ts";
 import { budget } from "../support/budget.ts";
 import { openNode } from "../support/node.ts";
+import { oldAdd } from "../support/queues.ts";
 import { testSeed } from "../support/seed.ts";
 import { memberWithAnn } from "../support/users.ts";
 
@@ -529,10 +530,9 @@ describe("a transaction", () => {
 describe("the jobs of a group", () => {
   /** Adds jobs whose keys ascend within a transaction, but descend from one to the next, as with skewed clocks. */
   async function addAgainstKeyOrder(client: Client, numbers: readonly number[], perTxn: number): Promise<void> {
-    const queue = new Queue(client, "q");
     const txns = Array.from({ length: numbers.length / perTxn }, (_, i) => numbers.slice(i * perTxn, (i + 1) * perTxn));
     const adds = (txn: readonly number[]) =>
-      txn.map((n) => queue.op.add(n, { group: "a/b", id: `x/inbox/${n}/0000000000000000/y` }));
+      txn.map((n) => oldAdd(client, n, { group: "a/b", id: `x/inbox/${n}/0000000000000000/y` }));
     // A client's writes are applied in the order of the calls. Sent together, they reach a mirror together.
     const commit = (ops: readonly Op[]) =>
       client

@@ -2,7 +2,7 @@
 import { expect } from "vitest";
 import type { Client, StoredKeyValue } from "../../src/index.ts";
 
-const INDEXES = ["ready", "delayed", "running"];
+const INDEXES = ["ready", "delayed", "ready-high", "delayed-high", "ready-low", "delayed-low", "running"];
 const END = "history-end";
 
 interface Change {

@@ -4,7 +4,16 @@ import { onceAborted } from "../../src/base/abort.ts";
 import { decodeUtf8 } from "../../src/base/bytes.ts";
 import { StoreError } from "../../src/base/errors.ts";
 import type { ClientOptions } from "../../src/client/client.ts";
-import { type Client, type FailedJob, type Job, Queue, type WorkOptions } from "../../src/index.ts";
+import {
+  type Client,
+  compare,
+  type FailedJob,
+  type Job,
+  type Op,
+  op,
+  Queue,
+  type WorkOptions,
+} from "../../src/index.ts";
 import { sleep } from "../../src/platform/clock.ts";
 import type { CallOptions, Channel } from "../../src/protocol/channel.ts";
 import type { Request } from "../../src/protocol/requests.ts";
@@ -27,6 +36,32 @@ export function writes(request: Request, kind: "put" | "deleteRange", prefix: st
   if (request.kind === "txn") return [...request.success, ...request.failure].some((op) => writes(op, kind, prefix));
   return request.kind === kind && decodeUtf8(request.key).startsWith(prefix);
 }
+
+let lastTick = 0;
+
+/** The add of release 0.3.0, which allowed an id in a group. Its jobs must still run. */
+export function oldAdd(client: Client, data: unknown, { id, group }: { id: string; group: string }, name = "q"): Op {
+  lastTick += 1;
+  const tick = Math.floor(client.host.clock.wallNow()) * 1_000 + lastTick;
+  const [json, stored] = [JSON.stringify(data), (fields: object) => JSON.stringify({ version: 2, ...fields, group })];
+  const [dataKey, nextKey] = [`${name}/data/${id}`, `${name}/next/${id}`];
+  const inboxKey = `${name}/inbox/${encodeURIComponent(group)}/${String(tick).padStart(16, "0")}/${id}`;
+  const index = [op.put(inboxKey, stored({ id })), op.put(`${name}/at/${id}`, stored({ tick }))];
+  return op.txn(
+    [compare.version(dataKey, "=", 0)],
+    [op.put(dataKey, json), ...index, op.delete(nextKey)],
+    [op.put(dataKey, json), op.put(nextKey, stored({ data: json }))],
+  );
+}
+
+export async function commitOps(client: Client, ...ops: readonly Op[]): Promise<void> {
+  await client
+    .txn()
+    .then(...ops)
+    .commit();
+}
+
+export const addOld = (...args: Parameters<typeof oldAdd>): Promise<void> => commitOps(args[0], oldAdd(...args));
 
 export async function failedOf(queue: Queue): Promise<FailedJob[]> {
   const jobs: FailedJob[] = [];

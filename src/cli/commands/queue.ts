@@ -1,6 +1,8 @@
 /** `quorate queue`: shows the jobs of a queue, and retries or removes them. */
 import { Option } from "commander";
 import { escapeControls } from "../../base/printable.ts";
+import type { Client } from "../../client/client.ts";
+import type { Action } from "../../concurrency/queue/inspect/changes.ts";
 import type { ClearOptions, JobState, StoredJob } from "../../concurrency/queue/job.ts";
 import type { Queue } from "../../concurrency/queue/queue.ts";
 import type { QuorateCommand } from "../command.ts";
@@ -15,12 +17,13 @@ const ACTIONS = {
   retry: {
     description: "make failed or delayed jobs ready",
     done: "retried",
-    whySkipped: "a skipped job is held, running or gone, or it has failed and another job in the queue has its id",
+    whySkipped:
+      "a skipped job is held, running or gone, or its id was added again. The later add has replaced such a failed job, so remove that",
   },
   remove: {
     description: "delete failed or waiting jobs",
     done: "removed",
-    whySkipped: "a skipped job is running or gone",
+    whySkipped: "a skipped job is running or gone, or its id was added again",
   },
 } as const;
 
@@ -111,25 +114,28 @@ async function apply(
   globals: Globals,
   queue: Queue,
   call: CallLimits,
-  action: keyof typeof ACTIONS,
+  action: Action,
   ids: readonly string[],
 ): Promise<void> {
+  const { changeFailed } = await import("../../concurrency/queue/inspect/changes.ts");
   const [wanted, hasFailed, { done, whySkipped }] = [new Set(ids), new Set<string>(), ACTIONS[action]];
   let skipped = 0;
-  const applyTo = async (job: StoredJob): Promise<void> => {
-    const isDone = await job[action](call);
+  const onResult = ({ id }: { readonly id: string }, isDone: boolean): void => {
     if (!isDone) skipped += 1;
-    printLine(globals, { id: job.id, [done]: isDone }, `${isDone ? done : "skipped"} ${jsonText(job.id)}`);
+    printLine(globals, { id, [done]: isDone }, `${isDone ? done : "skipped"} ${jsonText(id)}`);
   };
-  for await (const job of queue.failed(call)) {
-    if (wanted.has(job.id)) hasFailed.add(job.id);
-    if (wanted.has(job.id) || wanted.size === 0) await applyTo(job);
-  }
+  const isWanted = ({ id }: { readonly id: string }): boolean => {
+    if (wanted.has(id)) hasFailed.add(id);
+    return wanted.has(id) || wanted.size === 0;
+  };
+  await changeFailed(queue.host, action, { call, isWanted, onResult });
   const missing: string[] = [];
   for (const id of wanted) {
     const job = await queue.get(id, call);
-    if (!hasFailed.has(id)) await (job === undefined ? missing.push(id) : applyTo(job));
-    else if (job !== undefined && action === "remove")
+    if (!hasFailed.has(id)) {
+      if (job === undefined) missing.push(id);
+      else onResult(job, await job[action](call));
+    } else if (job !== undefined && action === "remove")
       process.stderr.write(`warning: another job with the id ${jsonText(id)} is ${job.state}, and was not removed\n`);
   }
   if (missing.length > 0) failAtMissing(missing);
@@ -146,7 +152,14 @@ async function withQueue(
   use: (queue: Queue, call: CallLimits) => Promise<void>,
 ): Promise<void> {
   const { Queue } = await import("../../concurrency/queue/queue.ts");
-  await withClient(globals, (client, call) => use(new Queue(client, name), call));
+  await withClient(globals, async (client, call) => use(new Queue(client, await nameOf(client, name, call)), call));
+}
+
+/** `quorate tree` ends a name with a slash. It is dropped, unless a queue really has such a name. */
+async function nameOf(client: Client, given: string, call: CallLimits): Promise<string> {
+  if (!/.\/$/s.test(given)) return given;
+  const { count } = await client.get(`${given}/`, { prefix: true, countOnly: true, ...call });
+  return count > 0 ? given : given.slice(0, -1);
 }
 
 /** A job must not forge lines or control the terminal. JSON alone leaves DEL and the C1 controls as they are. */
@@ -158,7 +171,8 @@ function printLine({ format }: Globals, json: object, text: string): void {
   process.stdout.write(`${format === "json" ? jsonText(json) : text}\n`);
 }
 
-function printJob(globals: Globals, { id, state, group, dueAt, failedAt, attempts, error, data }: StoredJob): void {
+function printJob(globals: Globals, job: StoredJob): void {
+  const { id, state, group, priority, dueAt, failedAt, attempts, error, data } = job;
   const line = <T>(name: string, value: T | undefined, text: (value: T) => string): readonly string[] =>
     value === undefined ? [] : [`  ${name}: ${text(value)}`];
   const timeText = (time: number): string => new Date(time).toJSON() ?? String(time);
@@ -166,11 +180,12 @@ function printJob(globals: Globals, { id, state, group, dueAt, failedAt, attempt
     jsonText(id),
     ...line("state", state, String),
     ...line("group", group, jsonText),
+    ...line("priority", priority === "normal" ? undefined : priority, String),
     ...line("due at", dueAt, timeText),
     ...line("failed at", failedAt, timeText),
     ...line("attempts", attempts, String),
     ...line("error", error, jsonText),
     ...line("data", data, jsonText),
   ];
-  printLine(globals, { id, state, group, dueAt, failedAt, attempts, error, data }, lines.join("\n"));
+  printLine(globals, { id, state, group, priority, dueAt, failedAt, attempts, error, data }, lines.join("\n"));
 }

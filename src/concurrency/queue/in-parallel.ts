@@ -1,4 +1,4 @@
-/** So many requests of one task are in flight at a time. More would delay the application's own. */
+/** This many requests of one task are in flight at a time. More would delay the application's own. */
 export const PARALLEL = 32;
 
 /** After an error, it starts no more items. It throws only when all calls have ended. */

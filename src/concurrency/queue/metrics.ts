@@ -1,15 +1,27 @@
 /** The Prometheus metrics of what queues hold. A worker's own metrics cannot show that no worker runs. */
-import { concatBytes, decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
+import { concatBytes, decodeUtf8 } from "../../base/bytes.ts";
 import { hasSeries, metric, type Sample } from "../../base/exposition.ts";
 import { check, listOf, text } from "../../base/validate.ts";
 import { queueLabel } from "../../client/job-metrics.ts";
 import { CALL_OPTIONS, type RequestOptions } from "../../client/kv.ts";
 import type { ClientView } from "../../client/namespace.ts";
 import { clientSchema, warnOfFailure } from "../call-context.ts";
-import { Queue } from "./queue.ts";
+import { type QueueHost, queueHost, queueName, wallNowOf } from "./host.ts";
+import { countsOf, oldestHeads, readyAgesOf } from "./inspect/list.ts";
 
 /** Well below Prometheus's scrape timeout of ten seconds. */
 const TIMEOUT_MS = 2_000;
+
+const GAUGES = {
+  up: "whether the queue could be read",
+  jobs: "jobs in the queue, by state",
+  workers: "workers of the queue that have a session",
+  ready_age_seconds: "how long the oldest ready job has been due, by priority",
+  group_age_seconds: "the longest time for which a job has been the first of its group",
+} as const;
+
+/** The samples of one queue. Their labels follow that of the queue. */
+type Samples = { readonly [gauge in keyof typeof GAUGES]?: readonly Sample[] };
 
 /**
  * Reads the jobs and the workers of these queues, and returns them in Prometheus's text format. `timeoutMs` is 2,000 by
@@ -30,34 +42,37 @@ export async function queueMetrics(
   check(listOf(text), names, "names");
   check(CALL_OPTIONS, options);
   const call = { signal: options.signal, timeoutMs: options.timeoutMs ?? TIMEOUT_MS };
-  const queues = [...new Set(names)].map((name) => ({
-    queue: new Queue(client, name),
-    label: queueLabel(decodeUtf8(concatBytes([client.host.prefix, encodeUtf8(name)]))),
-  }));
-  const found = await Promise.all(
-    queues.map(async ({ queue, label }) => {
-      try {
-        const [{ workers, ...jobs }, ageMs] = await Promise.all([queue.counts(call), queue.readyAgeMs(call)]);
-        return { label, read: { workers, jobs, ageMs } };
-      } catch (error) {
-        warnOfFailure(client, "queue metrics", "cannot read the metrics of a queue", error);
-        return { label };
-      }
-    }),
+  const queues = await Promise.all(
+    [...new Set(names)].map(queueName).map(async (name) => ({
+      label: queueLabel(decodeUtf8(concatBytes([client.host.prefix, name]))),
+      samples: await samplesOf(queueHost(client, name), call),
+    })),
   );
-  const read = found.flatMap(({ label, read }) => (read === undefined ? [] : { label, ...read }));
-  const up = found.map(({ label, read }): Sample => [label, Number(read !== undefined)]);
-  const jobs = read.flatMap(({ label, jobs }) =>
-    Object.entries(jobs).map(([state, count]): Sample => [`${label},state="${state}"`, count]),
-  );
-  const workers = read.map(({ label, workers }): Sample => [label, workers]);
-  const ages = read.map(({ label, ageMs }): Sample => [label, ageMs / 1_000]);
-  return [
-    metric("gauge", "quorate_queue_up", "whether the queue could be read", up),
-    metric("gauge", "quorate_queue_jobs", "jobs in the queue, by state", jobs),
-    metric("gauge", "quorate_queue_workers", "workers of the queue that have a session", workers),
-    metric("gauge", "quorate_queue_ready_age_seconds", "how long the oldest ready job has been due", ages),
-  ]
-    .filter(hasSeries)
-    .join("");
+  const gauges = Object.entries(GAUGES).map(([gauge, help]) => {
+    const all = queues.flatMap(({ label, samples }) =>
+      (samples[gauge as keyof Samples] ?? []).map(([labels, value]): Sample => [label + labels, value]),
+    );
+    return metric("gauge", `quorate_queue_${gauge}`, help, all);
+  });
+  return gauges.filter(hasSeries).join("");
+}
+
+async function samplesOf(host: QueueHost, call: RequestOptions): Promise<Samples> {
+  try {
+    const [{ workers, ...jobs }, ages, [head]] = await Promise.all([
+      countsOf(host, call),
+      readyAgesOf(host, call),
+      oldestHeads(host, 1, call),
+    ]);
+    return {
+      up: [["", 1]],
+      jobs: Object.entries(jobs).map(([state, count]) => [`,state="${state}"`, count]),
+      workers: [["", workers]],
+      ready_age_seconds: Object.entries(ages).map(([priority, ms]) => [`,priority="${priority}"`, ms / 1_000]),
+      group_age_seconds: [["", Math.max(0, wallNowOf(host) - (head?.time ?? Infinity)) / 1_000]],
+    };
+  } catch (error) {
+    warnOfFailure(host.client, "queue metrics", "cannot read the metrics of a queue", error);
+    return { up: [["", 0]] };
+  }
 }

@@ -11,10 +11,11 @@ const TURN_MS = 25;
 const COLLISION_MS = 1_000;
 
 export class Passes {
+  /** True from a collision until the next pass. */
+  hasCollided: boolean = false;
   readonly #host: QueueHost;
   readonly #context: ClientCallContext;
   #woken = new Cancellation();
-  #hasCollided = false;
 
   constructor(host: QueueHost, context: ClientCallContext) {
     this.#host = host;
@@ -27,7 +28,7 @@ export class Passes {
 
   /** Call this if a condition has failed. Another worker is probably doing the same. */
   noteCollision(): void {
-    this.#hasCollided = true;
+    this.hasCollided = true;
     this.wake();
   }
 
@@ -35,10 +36,10 @@ export class Passes {
   async run(index: () => number, pass: () => Promise<void>): Promise<void> {
     const context = this.#context;
     while (context.ended === undefined) {
-      const waitMs = index() * (this.#hasCollided ? COLLISION_MS : TURN_MS);
+      const waitMs = index() * (this.hasCollided ? COLLISION_MS : TURN_MS);
       if (waitMs > 0) await context.pause(waitMs);
       this.#woken = new Cancellation();
-      this.#hasCollided = false;
+      this.hasCollided = false;
       await this.attempt(pass);
       await context.pause(RESCAN_MS, this.#woken);
     }

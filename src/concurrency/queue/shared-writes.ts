@@ -8,6 +8,7 @@ import { sizeOf } from "../../client/admission.ts";
 import type { ClientView } from "../../client/namespace.ts";
 import type { Compare, RequestOp, TxnRequest } from "../../protocol/requests.ts";
 import { isRetryable } from "../call-context.ts";
+import { BatchSize } from "./batch-size.ts";
 
 /** The default limit of etcd. */
 const OPS_MAX = 128;
@@ -26,8 +27,7 @@ interface Batch {
 export class SharedWrites {
   readonly #client: ClientView;
   #open: Batch | undefined;
-  /** Lower if the members have a low `maxTxnOps`. */
-  #opsMax = OPS_MAX;
+  readonly #ops = new BatchSize(OPS_MAX);
 
   constructor(client: ClientView) {
     this.#client = client;
@@ -42,7 +42,7 @@ export class SharedWrites {
     for (const op of success) bytes += sizeOf(op);
     const open = this.#open;
     // At once, so that the client can refuse a flood of adds before all of them are in memory.
-    if (open !== undefined && (open.success.length + success.length > this.#opsMax || open.bytes + bytes > BYTES_MAX))
+    if (open !== undefined && (open.success.length + success.length > this.#ops.max || open.bytes + bytes > BYTES_MAX))
       this.#flush(open);
     const batch = (this.#open ??= this.#newBatch());
     batch.compare.push(...compare);
@@ -72,7 +72,7 @@ export class SharedWrites {
     } catch (error) {
       if (!StoreError.is(error) || error.outcome !== "rejected" || isRetryable(error, this.#client))
         throw forCaller(error);
-      if (error.code === "TOO_MANY_OPS") this.#opsMax = Math.min(this.#opsMax, Math.ceil(success.length / 2));
+      this.#ops.shrinkAfter(error, success.length);
       return false;
     }
   }

@@ -1,7 +1,7 @@
 /** The parts of a queue's transactions. They are plain requests, because `op` would check and copy each key. */
 import { encodeUtf8 } from "../../base/bytes.ts";
 import type { SendOptions } from "../../client/kv.ts";
-import type { Compare, DeleteRangeRequest, PutRequest, RequestOp } from "../../protocol/requests.ts";
+import type { Compare, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest } from "../../protocol/requests.ts";
 import { type IndexedJob, type JobKey, placeValue, timeOfId } from "./format.ts";
 import type { QueueHost } from "./host.ts";
 
@@ -27,8 +27,12 @@ export function isAbsent(key: Uint8Array): Compare {
   return { key, result: "equal", target: "version", version: 0 };
 }
 
+export function hasValue(key: Uint8Array, value: string): Compare {
+  return { key, result: "equal", target: "value", value: encodeUtf8(value) };
+}
+
 /** A nested transaction. */
-export function onlyIf(compare: readonly Compare[], success: readonly RequestOp[]): RequestOp {
+export function onlyIf(compare: readonly Compare[], success: readonly RequestOp[]): TxnRequest {
   return { kind: "txn", compare, success, failure: [] };
 }
 

@@ -1,8 +1,8 @@
 /** What the Queues view reads. */
 import type { Client } from "../../client/client.ts";
 import { QueueFormat } from "../../concurrency/queue/format.ts";
-import type { JobState, StoredJob } from "../../concurrency/queue/job.ts";
-import { Queue, type QueueCounts } from "../../concurrency/queue/queue.ts";
+import type { JobState, QueueCounts, StoredJob } from "../../concurrency/queue/job.ts";
+import { Queue } from "../../concurrency/queue/queue.ts";
 import { prefixEnd } from "../../protocol/range.ts";
 import { workerOf } from "../leased-prefixes.ts";
 import { linkTo } from "../location.ts";
@@ -76,7 +76,7 @@ export async function readJob(
   const queue = queueAt(client, address);
   if (failedAt !== undefined) {
     const format = new QueueFormat(fromAddress(address));
-    const after = format.restOf(format.timedKey("failed", failedAt));
+    const after = format.restOf(format.failedKey(failedAt));
     for await (const job of queue.jobs({ state: "failed", after, signal })) {
       if (job.failedAt !== failedAt) break;
       if (job.id === id) return job;

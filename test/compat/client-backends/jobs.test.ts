@@ -29,7 +29,7 @@ test("each job commits once or is failed, no number is given twice, and no limit
   );
 }, 900_000);
 
-test("with groups, repeated ids, removals and timeouts, no add is lost, and each group keeps its order", async ({
+test("with groups, priorities, repeated ids, bulk adds and removals, no add is lost or starts early, and each group keeps its order", async ({
   skip,
 }) => {
   const binary = realEtcd();

@@ -4,6 +4,7 @@ import { JobError, type NodeOptions, Queue, StoreError } from "../../../src/inde
 import { silent } from "../../../src/platform/log.ts";
 import { quorate } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
+import { addOld } from "../../support/queues.ts";
 
 const NONE = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: 0 };
 
@@ -49,6 +50,7 @@ test("queue shows the counts and the failed jobs, and retries or removes them", 
   expect(JSON.parse(json.stdout.split("\n")[0]!)).toEqual({
     id: "a",
     state: "failed",
+    priority: "normal",
     data: { to: "a" },
     error: "no\n\u001b[2Jaddress",
     attempts: 1,
@@ -69,17 +71,17 @@ test("queue shows the counts and the failed jobs, and retries or removes them", 
 });
 
 test("queue lists the jobs of each state, and shows, retries or removes one", async () => {
-  const { queue, run } = await setUp();
+  const { client, queue, run } = await setUp();
   const [started, end, stop] = [Promise.withResolvers<void>(), Promise.withResolvers<void>(), new AbortController()];
-  await queue.add(1, { id: "first", group: "ada" });
+  await addOld(client, 1, { id: "first", group: "ada" }, "queues/mail");
   const hang = (): Promise<void> => {
     started.resolve();
     return end.promise;
   };
   const working = queue.work(hang, { signal: stop.signal });
   await started.promise;
-  for (const id of ["second", "third"]) await queue.add(2, { id, group: "ada" });
-  await queue.add(3, { id: "later", delayMs: 3_600_000 });
+  for (const id of ["second", "third"]) await addOld(client, 2, { id, group: "ada" }, "queues/mail");
+  await queue.add(3, { id: "later", delayMs: 3_600_000, priority: "low" });
   await queue.add(4, { id: "now" });
 
   const [all, some, later, missing] = await Promise.all([
@@ -92,7 +94,9 @@ test("queue lists the jobs of each state, and shows, retries or removes one", as
     ...["now ready", "later delayed", "second held", "third held", "first running"],
   ]);
   expect(some.stdout).toBe('"second"\n  state: held\n  group: "ada"\n  attempts: 0\n  data: 2\n');
-  expect(later.stdout).toMatch(/^"later"\n {2}state: delayed\n {2}due at: 2\S+Z\n {2}attempts: 0\n {2}data: 3\n$/);
+  expect(later.stdout).toMatch(
+    /^"later"\n {2}state: delayed\n {2}priority: low\n {2}due at: 2\S+Z\n {2}attempts: 0\n {2}data: 3\n$/,
+  );
   expect(missing).toMatchObject({ code: 1, stdout: "", stderr: expect.stringContaining('no job has the id "x"') });
 
   const [retried, removed] = await Promise.all([run("retry", "later"), run("remove", "second", "first")]);
@@ -104,10 +108,17 @@ test("queue lists the jobs of each state, and shows, retries or removes one", as
   await working;
 });
 
+test("a name may end with a slash, as in `quorate tree`, and a queue with such a name is still found", async () => {
+  const { client, queue, cli } = await setUp();
+  await Promise.all([queue.add(0), new Queue(client, "odd/").add(0)]);
+  const results = await Promise.all(["queues/mail/", "odd/"].map((name) => cli("queue", "counts", name)));
+  expect(results.map(({ stdout }) => stdout.split("\n")[0])).toEqual(["ready: 1", "ready: 1"]);
+});
+
 test("queue prints no control character of a job", async () => {
-  const { queue, run, failNext } = await setUp();
+  const { client, run, failNext } = await setUp();
   const text = "a\r\u001b[2J\u007f\u009b31m";
-  await queue.add({ [text]: text }, { id: text, group: text });
+  await addOld(client, { [text]: text }, { id: text, group: text }, "queues/mail");
   await failNext(1, new Error(text));
   const shown = await Promise.all([run("list"), run("get", text, "-w", "json"), run("get", `no ${text}`)]);
   const removed = await run("remove", text);

@@ -6,7 +6,7 @@
 import { spawnSync } from "node:child_process";
 import { resolve } from "node:path";
 import { expect, test } from "vitest";
-import { Queue, queueMetrics } from "../../../src/index.ts";
+import { JobError, Queue, queueMetrics } from "../../../src/index.ts";
 import { openQueues, untilAborted } from "../../support/queues.ts";
 import { hasPromtool, Scrapes } from "../../support/scrapes.ts";
 
@@ -43,6 +43,41 @@ const SCENARIOS: readonly (readonly [string, readonly string[], (queues: Queues,
     },
   ],
   [
+    "a job of low priority behind a hung one",
+    [],
+    ({ stage, queue }, web) => {
+      web.work(untilAborted, { ttl: 60 });
+      return stage.settle(queue.addMany([{ data: 0 }, { data: 0, priority: "low" }]));
+    },
+  ],
+  [
+    "a job of low priority that has waited for an hour",
+    ["QuorateJobsWaitLong"],
+    async ({ stage, queue, runFor }, web) => {
+      web.work(untilAborted, { ttl: 60 });
+      await stage.settle(queue.addMany([{ data: 0 }, { data: 0, priority: "low" }]));
+      await runFor(1_000);
+      stage.cluster.setClock(web.name, 1, 3_600_000);
+    },
+  ],
+  [
+    "a group whose first job has run for two hours",
+    ["QuorateGroupBlocked"],
+    async ({ stage, queue, runFor }, web) => {
+      web.work(untilAborted, { ttl: 60 });
+      await stage.settle(queue.add(0, { group: "ada" })).then(() => runFor(1_000));
+      stage.cluster.setClock(web.name, 1, 7_200_000);
+    },
+  ],
+  [
+    "a job that is postponed for a day",
+    ["QuorateJobsRetryLong"],
+    ({ stage, queue }, web) => {
+      web.work(() => Promise.reject(new JobError("HTTP 429", { retryAfterMs: 86_400_000 })));
+      return stage.settle(queue.add(0, { delayMs: 120_000 }));
+    },
+  ],
+  [
     "a group without a worker",
     ["QuorateJobsWithoutWorker"],
     ({ stage, queue }) => stage.settle(queue.add(0, { group: "ada" })),
@@ -55,7 +90,9 @@ test.skipIf(!hasPromtool).each(SCENARIOS)("%s fires %j", async (_, firing, cause
   const [web, scrapes] = [await queues.start(), new Scrapes([RULES])];
   await cause(queues, web);
   for (let minute = 0; minute < 13; minute++) {
-    scrapes.add(new Map([["web", await queues.stage.settle(queueMetrics(web.client, ["q"]))]]));
+    scrapes.add(
+      new Map([["web", web.client.metrics() + (await queues.stage.settle(queueMetrics(web.client, ["q"])))]]),
+    );
     await queues.runFor(60_000);
   }
   scrapes.check(firing, "");

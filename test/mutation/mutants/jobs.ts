@@ -14,6 +14,9 @@ const counter = foundIn("test/unit/concurrency/counters.test.ts");
 const queue = foundIn("test/unit/concurrency/queue.test.ts");
 const worker = foundIn("test/robustness/simulation/queue-workers.test.ts");
 const groups = foundIn("test/unit/concurrency/queue-groups.test.ts");
+const repeated = foundIn("test/unit/concurrency/repeated-adds.test.ts");
+const priorities = foundIn("test/unit/concurrency/job-priorities.test.ts");
+const failures = foundIn("test/unit/concurrency/failed-jobs.test.ts");
 /** The property test of groups must find it. */
 const inGroups = (id: string, what: string, ...edits: Edit[]): Mutant =>
   foundIn("test/robustness/simulation/jobs.test.ts")(id, what, edits, "each group keeps its order");
@@ -127,7 +130,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     { in: "withCost", find: "isCovered ?", replace: "open !== undefined ?" },
     "two limits on a key",
   ),
-  groups(
+  repeated(
     "no-deduplication",
     "an id does not deduplicate",
     {
@@ -146,19 +149,19 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "large-data",
     "data of any size is added",
-    { in: "Queue.#prepare", find: "value.length > DATA_BYTES_MAX", replace: "false" },
+    { in: "NewJobs.build", find: "value.length > DATA_BYTES_MAX", replace: "false" },
     "invalid or too large",
   ),
   queue(
     "any-version",
     "a worker runs jobs of a later format",
-    { in: "decode", find: "found.version !== VERSION && found.version !== GROUP_VERSION", replace: "false" },
+    { in: "decode", find: "![VERSION, GROUP_VERSION, newest].includes(found.version as number)", replace: "false" },
     "a later format",
   ),
   queue(
     "unreadable-hides",
     "unreadable jobs hide those behind them",
-    { in: "Backlog.read", find: "page.hasMore && jobs.size === before", replace: "false" },
+    { in: "Backlog.read", find: "readyPage.hasMore && !hasReady", replace: "false" },
     "a later format",
   ),
   worker(
@@ -181,7 +184,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "no-rescan",
     "a worker relies on its watches",
-    { in: "QueueWorker.#refreshWorkers", find: "this.#backlog.rewind();", replace: "" },
+    { in: "QueueWorker.#refreshWorkers", find: "this.#backlogs.rewind();", replace: "" },
     "watches have stalled",
   ),
   worker(
@@ -199,7 +202,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "large-claim",
     "a claim has any number of jobs",
-    { in: "QueueWorker.#places", find: "this.#claimJobsMax", replace: "Infinity" },
+    { in: "QueueWorker.#claimable", find: "this.#claimJobs.max", replace: "Infinity" },
     "reads are bounded",
   ),
   worker(
@@ -217,7 +220,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "claim-waits",
     "a claim waits for the finish before it",
-    { in: "QueueWorker.#places", find: "this.#finishing.size", replace: "0" },
+    { in: "QueueWorker.#claimable", find: "this.#places.finishing", replace: "0" },
     "does not wait for a finish",
   ),
   worker(
@@ -296,7 +299,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "finish-needs-space",
     "a job runs again and again in a full etcd",
-    { in: "finish", find: "ops.length === 0", replace: "false" },
+    { in: "finish", find: "resend(host, send, true)", replace: "resend(host, send)" },
     "a full etcd",
   ),
   underFaults("late-commit-false", "a commit is false although it may still be applied", {
@@ -335,7 +338,11 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   queue(
     "retry-overwrites",
     "a retry overwrites a new job with its id",
-    { in: "retry", find: "isAbsent(format.dataKey(id)),", replace: "" },
+    {
+      in: "writeAsRead",
+      find: "[isAbsent(dataKey), isAbsent(nextKey), ...(job.hinted ? [isOwnHint] : [])]",
+      replace: "[]",
+    },
     "until it is retried or removed",
   ),
   queue(
@@ -368,7 +375,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "orphans-wait",
     "a change of the workers starts no search for orphans",
-    { in: "QueueWorker.#watch", find: "this.#areWorkersStale = true;", replace: ";" },
+    { in: "QueueWorker.#startTasks", find: "this.#areWorkersStale = true;", replace: ";" },
     "as soon as its key is gone",
   ),
   worker(
@@ -397,7 +404,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "suspects-hide",
     "jobs with two losses hide those behind them",
-    { in: "QueueWorker.#startJobs", find: "this.#allowedJobs()", replace: "() => true" },
+    { in: "QueueWorker.#startJobs", find: "this.#isAllowed", replace: "() => true" },
     "one after the other",
   ),
   worker(
@@ -442,7 +449,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   underFaults("starts-after-stop", "a stopped worker starts a job", {
     in: "QueueWorker.#runClaimed",
     find: "this.#context.ended === undefined &&",
-    replace: "(this.#context.ended === undefined || this.#freePlaces > 0) &&",
+    replace: "(this.#context.ended === undefined || this.#places.free > 0) &&",
   }),
   worker(
     "stop-hangs",
@@ -453,13 +460,13 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "full-stalls",
     "no job runs in a full store",
-    { in: "UnclaimedRuns.areAllowed", find: "!this.#needSpace", replace: "false" },
+    { in: "UnclaimedRuns.areAllowed", find: "this.#unfinished.size < UNFINISHED_MAX", replace: "false" },
     "drain it without repeats",
   ),
   worker(
     "full-any-rank",
     "each rank runs unclaimed jobs",
-    { in: "UnclaimedRuns.allows", find: "rankOf(job, index, count) === 0", replace: "true" },
+    { in: "UnclaimedRuns.allows", find: "rank === 0", replace: "true" },
     "drain it without repeats",
   ),
   worker(
@@ -473,12 +480,6 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "a job with two losses runs unclaimed",
     { in: "UnclaimedRuns.allows", find: "!isSuspect(job) &&", replace: "" },
     "two losses waits",
-  ),
-  worker(
-    "full-needs-space",
-    "unclaimed jobs run although their commits are rejected",
-    { in: "UnclaimedRuns.noteRun", find: 'outcome === "no space"', replace: "false" },
-    "need space to commit",
   ),
   underFaults("stop-costs", "an error from a stop costs an attempt", {
     in: "JobRun.#retryOrFail",
@@ -513,7 +514,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   }),
   underFaults("failure-dropped", "a job that fails is dropped", {
     in: "fail",
-    find: "put(key, failedValue({ ...job, data, error })),",
+    find: "put(key, value),",
     replace: "",
   }),
   underFaults("requeue-unfenced", "a worker requeues a job that it has lost", {
@@ -523,7 +524,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   }),
   underFaults("too-many-runs", "a job starts before a place is free", {
     in: "QueueWorker.#runClaimed",
-    find: "this.#freePlaces > 0",
+    find: "this.#places.free > 0",
     replace: "true",
   }),
   groups(
@@ -560,26 +561,110 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     replace: "{}",
   }),
   inGroups("removal-holds-group", "a removed head does not hand over", {
-    in: "remove",
-    find: "isHead ? job : {}",
+    in: "removeWaiting",
+    find: "job && isHead(job) ? job : {}",
     replace: "{}",
   }),
   inGroups("repeat-lost", "an add during a run is dropped", {
-    in: "RepeatedAdds.#settle",
-    find: "!running.has(id)",
-    replace: "true",
+    in: "settleWrite",
+    find: ", ...newJobWrites(host, id, next)",
+    replace: "",
   }),
-  groups(
+  repeated(
     "repeat-runs-twice",
     "the data of a repeated add runs twice",
-    { in: "claim", find: "data.modRevision > job.modRevision", replace: "false" },
+    { in: "applyRepeatedAdd", find: ", consume(next)", replace: "" },
     "between a lost claim",
   ),
-  groups(
+  repeated(
     "unclaimed-drops-add",
     "an unclaimed run finishes a later add",
     { in: "finish", find: "claimant === undefined", replace: "false" },
     "during an unclaimed run",
+  ),
+  repeated(
+    "postponed-runs",
+    "a claim runs the data of an add that is not due",
+    { in: "applyRepeatedAdd", find: "isPostponed(host, job, next)", replace: "false" },
+    "after the failure of the run before it",
+  ),
+  repeated(
+    "postponed-runs-unclaimed",
+    "a full store runs the data of an add that is not due",
+    { in: "readUnclaimed", find: "isPostponed(host, job, next)", replace: "false" },
+    "in a full store",
+  ),
+  repeated(
+    "busy-id-starves",
+    "each add moves a due job to the back",
+    { in: "replaced", find: "if (isDue)", replace: "if (false)" },
+    "keeps its place",
+  ),
+  repeated(
+    "add-forgets-losses",
+    "an add makes a job that kills its process no suspect",
+    { in: "replaced", find: "job?.losses ?? 0", replace: "0" },
+    "four of its losses",
+  ),
+  repeated(
+    "delay-is-retrying",
+    "the delay of an add counts as retrying",
+    { in: "retryingSinceOf", find: "Math.max(0, dueAt - now)", replace: "0" },
+    "retryingMs goes on",
+  ),
+  repeated(
+    "old-failure-retried",
+    "a retry undoes the run of a later add",
+    { in: "writeAsRead", find: "job.hinted", replace: "false" },
+    "after a later add has run",
+  ),
+  repeated(
+    "removes-unseen-add",
+    "a removal takes an add that it has not seen",
+    { in: "follow", find: "addedAt <= first.readAt", replace: "true" },
+    "have not seen",
+  ),
+  repeated(
+    "clears-postponed",
+    "a clear takes a job that an add has postponed",
+    { in: "writeAsRead", find: "[isSameAdd, isAbsent(nextKey)]", replace: "[isSameAdd]" },
+    "clear spares",
+  ),
+  priorities(
+    "urgent-waits",
+    "an urgent job waits for the rank of a busy worker",
+    { in: "Backlogs.nextStep", find: "isEager ? 0", replace: "false ? 0" },
+    "does not wait for a busy worker",
+  ),
+  priorities(
+    "retries-take-all",
+    "retries take the places of waiting fresh jobs",
+    { in: "choose", find: "retries.share", replace: "retries.max" },
+    "start as",
+  ),
+  priorities(
+    "retries-hide",
+    "due retries hide a fresh delayed job",
+    { in: "Backlog.read", find: "delayedPage.hasMore && jobs.values().some(isRetry)", replace: "false" },
+    "do not hold up",
+  ),
+  failures(
+    "hook-dropped-when-full",
+    "a full store drops the writes of onFailed",
+    { in: "isFaultOfOps", find: 'error.code === "NO_SPACE"', replace: "false" },
+    "in a full store",
+  ),
+  failures(
+    "orphan-without-hook",
+    "a job that has lost five workers fails without onFailed",
+    { in: "requeueLost", find: "host.onFailed === undefined", replace: "true" },
+    "for an orphan",
+  ),
+  queue(
+    "commit-throws-when-full",
+    "a commit that needs space throws",
+    { in: "finish", find: "resend(host, send, true)", replace: "resend(host, send, ops.length === 0)" },
+    "waits in a full store",
   ),
   groups(
     "full-group-runs",

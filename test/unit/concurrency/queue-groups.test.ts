@@ -1,36 +1,30 @@
-/** Groups and repeated ids of a `Queue`. On virtual time. */
+/** The groups of a `Queue`. On virtual time. */
 import { describe, expect, test } from "vitest";
-import { type Job, JobError, op, Queue } from "../../../src/index.ts";
+import { type Job, JobError, Queue, StoreError } from "../../../src/index.ts";
 import { checkTxn } from "../../../src/kv/validate.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
-import { NONE, openQueues, type Queues, upTo, writes } from "../../support/queues.ts";
+import { addOld, commitOps, NONE, oldAdd, openQueues, type Queues, upTo, writes } from "../../support/queues.ts";
 
-const isClaim = (request: Request): boolean => writes(request, "put", "q/running/");
 const isFinish = (request: Request): boolean => writes(request, "deleteRange", "q/data/");
 
 /** Adds the jobs `<group>0`, `<group>1` and so on, with their numbers as data. */
-async function fill({ stage, client, queue }: Queues, group: string, count: number): Promise<void> {
+async function fill({ stage, client }: Queues, group: string, count: number): Promise<void> {
   for (let from = 0; from < count; from += 100) {
     const adds = upTo(Math.min(100, count - from)).map((i) =>
-      queue.op.add(from + i, { group, id: group + (from + i) }),
+      oldAdd(client, from + i, { group, id: group + (from + i) }),
     );
-    await stage.settle(
-      client
-        .txn()
-        .then(...adds)
-        .commit(),
-    );
+    await stage.settle(commitOps(client, ...adds));
   }
 }
 
 describe("a group", () => {
-  test("runs one job at a time, in commit order, whatever the clocks and the ids", async () => {
+  test("runs one job at a time, in commit order, whatever the clocks", async () => {
     const { stage, start, runFor, keys } = await openQueues();
     const webs = [await start(), await start()];
     stage.cluster.setClock(webs[0]!.name, 1, 3_600_000);
     for (const n of [0, 2, 4, 6]) {
       const { client } = webs[(n / 2) % 2]!;
-      const add = (data: number) => new Queue(client, "q").op.add(data, { group: "g", id: `${9 - data}` });
+      const add = (data: number) => new Queue(client, "q").op.add(data, { group: "g" });
       await stage.settle(
         client
           .txn()
@@ -78,7 +72,7 @@ describe("a group", () => {
     expect(failure).toMatchObject({ id: "g1", group: "g", attempts: 1, error: "no g1: HTTP 410" });
 
     worker.stop();
-    await stage.settle(queues.queue.add(0, { group: "g", id: "earlier" }));
+    await stage.settle(addOld(client, 0, { group: "g", id: "earlier" }));
     await stage.settle(failure!.retry());
     (await start()).work();
     await runFor(1_000);
@@ -97,8 +91,7 @@ describe("a group", () => {
     web.fault = (request, send) => {
       if (!isFinish(request) || runs.length < 2) return undefined;
       web.fault = undefined;
-      return queue
-        .add(0, { group: "g", id: "late" })
+      return addOld(queues.client, 0, { group: "g", id: "late" })
         .then(() => web.sleep(500))
         .then(send);
     };
@@ -106,12 +99,43 @@ describe("a group", () => {
     expect([runs.map(({ id }) => id), await counts()]).toEqual([["g0", "g39", "late"], { ...NONE, held: 1 }]);
   });
 
-  test("is sorted in smaller batches if the members allow only small transactions", async () => {
+  test("with a long inbox is read about once by each worker, also if the winner dies", async () => {
+    const { stage, queue, start, runFor, keys } = await openQueues();
+    await stage.settle(queue.addMany(upTo(1_500).map((data) => ({ data, group: "g" }))));
+    const webs = [await start(), await start(), await start()];
+    const isSort = (request: Request) => writes(request, "deleteRange", "q/inbox/");
+    for (const web of webs) {
+      web.fault = (request, send) => (isSort(request) ? web.sleep(200).then(send) : undefined);
+      web.work(() => new Promise(() => {}));
+    }
+    await runFor(5_000);
+    const sorts = webs.map(({ requests }) => requests.filter(isSort).length);
+    expect(sorts.toSorted((a, b) => a - b).slice(0, 2)).toEqual([1, 1]);
+    webs[sorts.indexOf(Math.max(...sorts))]!.host.kill("process");
+    await runFor(12_000);
+    expect(await keys("q/inbox/")).toEqual([]);
+  });
+
+  test("whose first job was deleted by hand goes on after a clear", async () => {
+    const { stage, client, queue, start, runFor, runs, keys } = await openQueues();
+    await stage.settle(queue.addMany([1, 2].map((data) => ({ data, group: "g" }))));
+    (await start()).work(() => runs.length === 1 && Promise.reject(new Error("boom")), { backoffMs: 60_000 });
+    await runFor(500);
+    await stage.settle(client.delete("q/delayed/", { prefix: true }));
+    expect(await stage.settle(queue.clear({ group: "g" }))).toBe(1);
+    await stage.settle(queue.add(3, { group: "g" }));
+    await runFor(500);
+    expect([runs.length, await keys("q/")]).toEqual([2, [expect.stringContaining("workers")]]);
+  });
+
+  test.each(["TOO_MANY_OPS", "REQUEST_TOO_LARGE"] as const)("is sorted in smaller batches after %s", async (code) => {
     const queues = await openQueues();
     await fill(queues, "g", 20);
     const web = await queues.start();
     web.fault = (request, send) =>
-      request.kind === "txn" ? Promise.try(() => checkTxn(request, 10)).then(send) : undefined;
+      request.kind !== "txn"
+        ? undefined
+        : Promise.try(() => checkTxn(request, 10)).then(send, () => Promise.reject(new StoreError(code)));
     web.work();
     await queues.runFor(2_000);
     expect(queues.runs.map(({ id }) => id)).toEqual(upTo(20).map((i) => `g${i}`));
@@ -147,116 +171,5 @@ describe("a group", () => {
     const removed = await stage.settle(Promise.all(["a", "b"].map((group) => queue.clear({ group }))));
     await runFor(2_000);
     expect([removed.sort(), runs.length, await keys("q/")]).toEqual([[2, 3], 1, [expect.stringContaining("workers")]]);
-  });
-});
-
-describe("a repeated add", () => {
-  test("gives a waiting job its data, and keeps its due time", async () => {
-    const { stage, queue, start, runFor, counts } = await openQueues();
-    const got: unknown[] = [];
-    (await start()).work(({ data }) => got.push(data));
-    for (const n of upTo(3)) await stage.settle(queue.add(n, { id: "a", delayMs: 2_000 })).then(() => runFor(500));
-    expect([got, await counts()]).toEqual([[], { ...NONE, delayed: 1 }]);
-    await runFor(700);
-    expect([got, await counts()]).toEqual([[2], NONE]);
-  });
-
-  test.each(["finishes", "fails"])("during a run that %s causes one more run, with the last data", async (end) => {
-    const { stage, queue, start, runFor, failed, counts } = await openQueues();
-    const got: unknown[] = [];
-    for (const web of [await start(), await start()]) {
-      const fn = async ({ data }: Job): Promise<void> => {
-        await web.sleep(1_000);
-        if (got.push(data) === 1 && end === "fails") throw new Error("boom");
-      };
-      web.work(fn, { attempts: 1 });
-    }
-    for (const n of upTo(3)) await stage.settle(queue.add(n, { id: "a" })).then(() => runFor(250));
-    expect(await counts()).toEqual({ ...NONE, running: 1, held: 1 });
-    await runFor(1_700);
-    expect([got, (await failed()).map(({ data }) => data)]).toEqual([[0, 2], end === "fails" ? [0] : []]);
-  });
-
-  test("during a run goes behind the jobs that its group has at the end of that run", async () => {
-    const { stage, queue, start, runFor, runs } = await openQueues();
-    const web = await start();
-    web.work(() => web.sleep(500));
-    for (const id of ["a", "a", "b"]) await stage.settle(queue.add(0, { id, group: "g" })).then(() => runFor(100));
-    await runFor(2_000);
-    expect(runs.map(({ id }) => id)).toEqual(["a", "b", "a"]);
-  });
-
-  test("in the job's own commit runs it again, also from another namespace", async () => {
-    const { stage, start, runFor } = await openQueues();
-    const web = await start();
-    const [inner, outer] = [new Queue<number>(web.client.namespace("app/"), "q"), new Queue(web.client, "app/q")];
-    await stage.settle(
-      web.client
-        .txn()
-        .then(inner.op.add(0, { id: "a" }))
-        .commit(),
-    );
-    const got: unknown[] = [];
-    const again = (data: number) => (data < 2 ? [inner.op.add(data + 1, { id: "a", delayMs: 1_000 })] : []);
-    web.work(({ data, commit }) => got.push(data) && commit(again(data as number)), {}, outer);
-    await runFor(1_500);
-    expect(got).toEqual([0, 1]);
-    await runFor(2_000);
-    expect([got, await stage.settle(inner.counts())]).toEqual([[0, 1, 2], NONE]);
-  });
-
-  test("runs once if it comes between a lost claim and its resend", async () => {
-    const { queue, add, start, runFor } = await openQueues();
-    await add("a");
-    const [web, got] = [await start(), [] as unknown[]];
-    web.loseResponse(isClaim, () => queue.add("new", { id: "a" }));
-    web.work(({ data }) => got.push(data));
-    await runFor(2_000);
-    expect(got).toEqual(["new"]);
-  });
-
-  test("cannot be removed while its id runs, because a retry would run its data", async () => {
-    const { stage, queue, start, runFor } = await openQueues();
-    await stage.settle(queue.add(1, { id: "a" }));
-    const web = await start();
-    web.work(() => web.sleep(5_000));
-    await runFor(500);
-    await stage.settle(queue.add(2, { id: "a" }));
-    const [repeated] = await stage.settle(Array.fromAsync(queue.jobs({ state: "held" })));
-    expect([repeated!.data, await stage.settle(repeated!.remove())]).toEqual([2, false]);
-  });
-
-  test("never runs after a later add, or after a removal", async () => {
-    const { stage, client, queue, add, start, runFor } = await openQueues();
-    await add("a", "b").then(() => add("a", "b"));
-    // A worker of version 1 finishes "a", and leaves `next/`.
-    const { cursor } = (await stage.settle(queue.get("a")))!;
-    await stage.settle(
-      client
-        .txn()
-        .then(op.delete(`q/${cursor}`), op.delete("q/data/a"))
-        .commit(),
-    );
-    await stage.settle(queue.add("later", { id: "a", delayMs: 60_000 }));
-    await stage.settle(queue.get("b").then((job) => job!.remove()));
-    expect(await stage.settle(queue.counts())).toEqual({ ...NONE, delayed: 1 });
-    const got: unknown[] = [];
-    (await start()).work(({ data }) => got.push(data));
-    await runFor(1_000);
-    expect(got).toEqual([]);
-  });
-
-  test("during an unclaimed run is not finished by that run", async () => {
-    const { stage, client, queue, start, runFor, counts } = await openQueues();
-    await stage.settle(queue.add("old", { id: "a", delayMs: 1_000 }));
-    const [web, got] = [await start(), [] as unknown[]];
-    web.work(({ data }) => got.push(data) && web.sleep(1_000));
-    await runFor(500);
-    const emptyStore = await stage.fill(client);
-    await runFor(1_000);
-    await emptyStore();
-    await stage.settle(queue.add("new", { id: "a" }));
-    await runFor(8_000);
-    expect([got, await counts()]).toEqual([["old", "new"], NONE]);
   });
 });

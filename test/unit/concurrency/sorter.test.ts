@@ -16,16 +16,17 @@ test("an add causes a read of its own key, and not of all keys that the inbox ha
   await runFor(1_000);
   const starts: string[] = [];
   web.fault = (request) => void starts.push(...[inboxStart(request) ?? []].flat());
-  for (const id of ["a", "b", "c"]) {
-    await stage.settle(queue.add(0, { group: "g", id }));
+  const ids: string[] = [];
+  for (const data of [1, 2, 3]) {
+    ids.push((await stage.settle(queue.add(data, { group: "g" }))).id);
     await runFor(200);
   }
-  expect(runs.map(({ id }) => id)).toEqual(["a", "b", "c"]);
-  expect(starts.map((key) => key.slice(-2))).toEqual(["/a", "/b", "/c"]);
+  expect(runs.map(({ id }) => id)).toEqual(ids);
+  expect(starts.map((key) => key.split("/").at(-1))).toEqual(ids);
 });
 
 test("such a read leaves a later add, because a skewed clock may have put an earlier one outside of it", async () => {
-  const { stage, client, start, runFor, runs } = await openQueues();
+  const { stage, client, start, runFor } = await openQueues();
   const adders = new Map<string, Queue>();
   for (const [id, hours] of [
     ["a", 1],
@@ -40,10 +41,10 @@ test("such a read leaves a later add, because a skewed clock may have put an ear
   const add = (...ids: string[]) =>
     client
       .txn()
-      .then(...ids.map((id) => adders.get(id)!.op.add(0, { group: "g", id })))
+      .then(...ids.map((id) => adders.get(id)!.op.add(id, { group: "g" })))
       .commit();
-  const web = await start();
-  web.work();
+  const [web, got] = [await start(), [] as unknown[]];
+  web.work(({ data }) => got.push(data));
   await runFor(1_000);
   web.fault = (request, send) => {
     if (inboxStart(request) === undefined) return undefined;
@@ -54,5 +55,5 @@ test("such a read leaves a later add, because a skewed clock may have put an ear
   };
   await stage.settle(add("a", "b"));
   await runFor(1_000);
-  expect(runs.map(({ id }) => id)).toEqual(["a", "b", "c", "d"]);
+  expect(got).toEqual(["a", "b", "c", "d"]);
 });

@@ -1,9 +1,10 @@
 /** How the jobs of a `Queue` are found, listed, retried and removed. On virtual time. */
 import { expect, test } from "vitest";
 import { waitingValue } from "../../../src/concurrency/queue/format.ts";
-import { type Job, JobError, type JobState, type JobsOptions, op } from "../../../src/index.ts";
+import { changeFailed } from "../../../src/concurrency/queue/inspect/changes.ts";
+import { type Job, JobError, type JobState, type JobsOptions, op, Queue } from "../../../src/index.ts";
 import { thrown } from "../../support/failure.ts";
-import { NONE, openQueues, upTo } from "../../support/queues.ts";
+import { addOld, NONE, openQueues, upTo } from "../../support/queues.ts";
 
 /** A queue with a job in each state. The data of a job is its name here. */
 async function openStates() {
@@ -78,9 +79,9 @@ test("retry makes a delayed job ready, and leaves a held or a running one", asyn
 });
 
 test("remove follows a job that has moved, but spares a later job with its id", async () => {
-  const { stage, queue, add, start, runFor, runs, counts } = await openQueues();
+  const { stage, client, queue, add, start, runFor, runs, counts } = await openQueues();
   await add("finishes");
-  for (const id of ["head", "moves", "last"]) await stage.settle(queue.add(0, { id, group: "g" }));
+  for (const id of ["head", "moves", "last"]) await stage.settle(addOld(client, 0, { id, group: "g" }));
   const [finishes, head, moves] = await stage.settle(
     Promise.all(["finishes", "head", "moves"].map((id) => queue.get(id))),
   );
@@ -145,12 +146,65 @@ test("readyAgeMs is the time since the oldest ready job became due", async () =>
 });
 
 test("clear spares the job of another group, although a repeated add has named this group", async () => {
-  const { stage, queue } = await openQueues();
+  const { stage, client, queue } = await openQueues();
   for (const [id, group] of Object.entries({ plain: undefined, other: "b", own: "a" })) {
-    await stage.settle(queue.add("first", { id, group }));
-    await stage.settle(queue.add("second", { id, group: "a" }));
+    await stage.settle<unknown>(
+      group === undefined ? queue.add("first", { id }) : addOld(client, "first", { id, group }),
+    );
+    await stage.settle(addOld(client, "second", { id, group: "a" }));
   }
   expect(await stage.settle(queue.clear({ group: "a" }))).toBe(1);
   const jobs = await stage.settle(Promise.all(["plain", "other", "own"].map((id) => queue.get(id))));
   expect(jobs).toMatchObject([{ group: undefined, data: "second" }, { group: "b", data: "second" }, undefined]);
 });
+
+test("clear shares its writes, and leaves no key", async () => {
+  const { stage, start, keys } = await openQueues();
+  const { queue, requests } = await start();
+  await stage.settle(queue.addMany(upTo(300).map((n) => ({ data: n, id: n % 2 === 0 ? `${n}` : undefined }))));
+  requests.length = 0;
+  expect([await stage.settle(queue.clear({ state: "ready" })), await keys("q/")]).toEqual([300, []]);
+  expect(requests.filter(({ kind }) => kind === "txn").length).toBeLessThan(10);
+});
+
+test("the retries of all failed jobs share writes, keep a group's order, and outlast a compaction", async () => {
+  const { stage, client, start, runFor } = await openQueues();
+  const [web, operator, got] = [await start(), await start(), [] as unknown[]];
+  await stage.settle(web.queue.addMany(upTo(60).map((data) => ({ data, group: "g" }))));
+  // Each job fails again at once, and must not be retried twice.
+  web.work(({ data }) => got.push(data) && Promise.reject(new Error("boom")), { attempts: 1 });
+  await runFor(3_000);
+  operator.fault = (request, send) =>
+    request.kind !== "txn"
+      ? undefined
+      : send().then(async (response) => {
+          await web.sleep(100);
+          await client.compact((await client.put("x", "")).revision);
+          return response;
+        });
+  await stage.settle(changeFailed(operator.queue.host, "retry", { call: {}, onResult() {} }));
+  await runFor(3_000);
+  expect(got).toEqual([...upTo(60), ...upTo(60)]);
+  expect(operator.requests.filter(({ kind }) => kind === "txn").length).toBeLessThan(10);
+});
+
+test.each(["ready", "delayed", "inbox", "held", "running", "next", "failed", "workers", "inbox/inbox"])(
+  "a worker takes no key of the queue q/%s",
+  async (name) => {
+    const { stage, client, start, runFor, runs, keys } = await openQueues();
+    const [outer, web] = [await start(), await start()];
+    const inner = new Queue(client, `q/${name}`);
+    const fn = ({ data }: Job) => (data === "fails" ? Promise.reject(new Error("boom")) : new Promise(() => {}));
+    await stage.settle(inner.addMany([{ data: "fails" }, ...upTo(2).map((data) => ({ data, group: "42" }))]));
+    const worker = web.work(fn, { attempts: 1 }, new Queue(web.client, `q/${name}`));
+    await runFor(500);
+    worker.stop();
+    await stage.settle(inner.addMany([{ id: "a" }, { id: "a" }, { group: "42" }].map((job) => ({ ...job, data: 0 }))));
+    const [before, runsBefore] = [await keys(`q/${name}/`), runs.length];
+    const stopped = outer.work(undefined, { keepFailedMs: 1 });
+    await runFor(1_000);
+    stopped.stop();
+    await runFor(100);
+    expect([await keys("q/"), runs.length]).toEqual([before, runsBefore]);
+  },
+);

@@ -5,8 +5,8 @@ import { boundTo } from "../../../client/bound-keys.ts";
 import type { Op } from "../../../client/txn.ts";
 import type { PutRequest, RequestOp, TxnRequest } from "../../../protocol/requests.ts";
 import { perClient } from "../../per-client.ts";
-import { heldValue, NEW_JOB_VALUE, type NewJob, nextValue, placeValue, storedTime } from "../format.ts";
-import type { QueueHost } from "../host.ts";
+import { heldValue, NEW_JOB_VALUE, type NewJob, nextValue, placeValue } from "../format.ts";
+import { type QueueHost, wallNowOf } from "../host.ts";
 import { deleteOf, hasHint, hintAt, isAbsent, put, type Write } from "../writes.ts";
 
 const ticksOf = perClient(() => ({ last: 0 }));
@@ -18,15 +18,11 @@ function newTick({ client }: QueueHost, now: number): number {
   return ticks.last;
 }
 
-export function wallNowOf({ client }: QueueHost): number {
-  return storedTime(client.host.clock.wallNow());
-}
-
 /** The id must be free. */
 export function newJobWrites(
   host: QueueHost,
   id: string,
-  { data, dueAt, group }: Omit<NewJob, "data"> & { readonly data: string | Uint8Array },
+  { data, dueAt, group, priority }: Omit<NewJob, "data"> & { readonly data: string | Uint8Array },
   now: number = wallNowOf(host),
 ): RequestOp[] {
   const { format } = host;
@@ -34,15 +30,16 @@ export function newJobWrites(
   if (group !== undefined) {
     const tick = newTick(host, now);
     const hint = put(format.hintKey(id), placeValue({ group, tick }));
-    return [putData, put(format.inboxKey(group, tick, id), heldValue(id, group)), hint];
+    return [putData, put(format.inboxKey(group, tick, id), heldValue(id, group, priority)), hint];
   }
   const time = dueAt ?? now;
-  const index = put(format.timedKey(dueAt === undefined ? "ready" : "delayed", time, id), NEW_JOB_VALUE);
+  const index = put(format.waitingKey(dueAt === undefined ? "ready" : "delayed", priority, time, id), NEW_JOB_VALUE);
   return hasHint({ id, time }) ? [putData, index, hintAt(host, id, time)] : [putData, index];
 }
 
 /** The transaction of an add, and the operation that `op.add` returns. */
 export class AddOp implements Op<{ readonly succeeded: boolean }> {
+  readonly id: string;
   /** Its keys are relative to the namespace of the queue. */
   readonly txn: TxnRequest;
   readonly #prefix: Uint8Array;
@@ -54,9 +51,10 @@ export class AddOp implements Op<{ readonly succeeded: boolean }> {
   constructor(host: QueueHost, id: string, writes: RequestOp[], job: NewJob | undefined) {
     const putData = writes[0] as PutRequest;
     const compare = [isAbsent(putData.key)];
+    this.id = id;
     this.#prefix = host.client.host.prefix;
     this.#dataKey = putData.key;
-    this.#putNext = job && put(host.format.nextKey(id), nextValue(job));
+    this.#putNext = job && put(host.format.nextKey(id), nextValue(id, job));
     if (this.#putNext === undefined) this.txn = { kind: "txn", compare, success: writes, failure: [] };
     else {
       // An earlier add may have left `next/`, which would run last, with older data.
@@ -79,7 +77,7 @@ export class AddOp implements Op<{ readonly succeeded: boolean }> {
   }
 
   /**
-   * If this adds the id of that job: what the job's `commit` sends instead. That transaction deletes the job's data, so it
+   * If this adds the id of that job: what the transaction that ends the job sends instead. It deletes the job's data, so it
    * must not put the same key.
    */
   repeatOf({ client, format }: QueueHost, id: string): Op | undefined {
@@ -93,4 +91,9 @@ export class AddOp implements Op<{ readonly succeeded: boolean }> {
 /** Not `instanceof`: `quorate` and `quorate/client` each have their own copy of the class. */
 export function isAddOp(op: unknown): op is AddOp {
   return typeof (op as Partial<AddOp> | undefined)?.repeatOf === "function";
+}
+
+/** The operations of an application, as the transaction that ends the job `id` can send them. */
+export function opsAtEnd(host: QueueHost, id: string, ops: readonly Op[]): readonly Op[] {
+  return ops.map((one) => (isAddOp(one) && one.repeatOf(host, id)) || one);
 }

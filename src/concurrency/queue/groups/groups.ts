@@ -4,22 +4,21 @@
  */
 import type { RequestOptions } from "../../../client/kv.ts";
 import type { RequestOp } from "../../../protocol/requests.ts";
-import { wallNowOf } from "../add/add.ts";
 import { type HeldJob, heldValue, type JobFields, NOT_RUN, placeOf, placeValue, waitingValue } from "../format.ts";
-import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import { type QueueHost, wallNowOf, warnOfUnreadable } from "../host.ts";
 import { deleteOf, isUnchanged, put, type Write } from "../writes.ts";
 
-/** Each further read of a gap covers so many times as many numbers. */
+/** Each further read of a gap covers this many times as many numbers. */
 const GAP_GROWTH = 16;
 
 /**
  * The head goes to the back of `ready/`, so groups take turns. This writes no hint, because the same transaction may have
  * an `op.add` with this id.
  */
-function makeHead(host: QueueHost, { id, group }: HeldJob, number: number): RequestOp[] {
+function makeHead(host: QueueHost, { id, group, priority }: HeldJob, number: number): RequestOp[] {
   const [{ format }, time] = [host, wallNowOf(host)];
   return [
-    put(format.timedKey("ready", time, id), waitingValue({ ...NOT_RUN, group, number })),
+    put(format.waitingKey("ready", priority, time, id), waitingValue({ ...NOT_RUN, group, number })),
     put(format.headKey(group), placeValue({ id, time, number })),
   ];
 }
@@ -38,7 +37,9 @@ export async function append(
   const moves = jobs.flatMap((job, i) => {
     const number = last + 1 + i;
     const index =
-      number === 1 ? makeHead(host, job, 1) : [put(format.heldKey(group, number), heldValue(job.id, group))];
+      number === 1
+        ? makeHead(host, job, 1)
+        : [put(format.heldKey(group, number), heldValue(job.id, group, job.priority))];
     return [deleteOf(job.key), put(format.hintKey(job.id), placeValue({ group, number })), ...index];
   });
   return {

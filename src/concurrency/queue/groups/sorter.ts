@@ -3,10 +3,10 @@
  * jobs in the order of their commits.
  */
 import { compareBytes } from "../../../base/bytes.ts";
-import { StoreError } from "../../../base/errors.ts";
 import type { KeyValue } from "../../../protocol/key-value.ts";
 import { following, prefixEnd } from "../../../protocol/range.ts";
 import type { ClientCallContext } from "../../call-context.ts";
+import { BatchSize } from "../batch-size.ts";
 import type { HeldJob } from "../format.ts";
 import { type QueueHost, warnOfUnreadable } from "../host.ts";
 import { inParallel, PARALLEL } from "../in-parallel.ts";
@@ -15,8 +15,10 @@ import { commitWrite } from "../writes.ts";
 import { append } from "./groups.ts";
 
 const PAGE_KEYS = 256;
-/** So many jobs fit into one transaction, with the default limits of etcd. */
+/** This many jobs fit into one transaction, with the default limits of etcd. */
 const BATCH_JOBS_MAX = 32;
+/** The winner of a collision counts as gone if it has moved no job for this long. */
+const WINNER_MS = 1_000;
 
 /** The lowest and the highest of a group's keys that the watch has reported. */
 interface Span {
@@ -40,8 +42,7 @@ export class Sorter {
   readonly #background = new Map<string, Promise<void>>();
   /** The next pass throws it. */
   #backgroundFailure: { readonly error: unknown } | undefined;
-  /** Lower if the members have a low `maxTxnOps`. */
-  #batchJobs = BATCH_JOBS_MAX;
+  readonly #batchJobs = new BatchSize(BATCH_JOBS_MAX);
   /** Undefined if the inbox may have other jobs too. The next pass then reads all of it. */
   #reported: Reported | undefined;
 
@@ -134,7 +135,7 @@ export class Sorter {
         const job = this.#jobOf(kv);
         if (job !== undefined) inbox.push(job);
       }
-      await this.#sort(group, inbox);
+      if (!(await this.#sort(group, inbox))) await this.#awaitWinner(group, inbox.at(-1)!);
       isSorted = true;
     };
     const end = (): void => {
@@ -147,29 +148,45 @@ export class Sorter {
     this.#background.set(group, this.#passes.attempt(sort).catch(noteFailure).then(end));
   }
 
+  /** Waits while another worker moves the jobs up to `last`. A new read of the long inbox would only collide again. */
+  async #awaitWinner(group: string, last: HeldJob): Promise<void> {
+    const [{ client, format }, { signal }] = [this.#host, this.#context];
+    const revisionOf = async (key: Uint8Array) => (await client.get(key, { signal })).kvs[0]?.modRevision ?? 0;
+    for (let before: number | undefined; (await revisionOf(last.key)) > 0;) {
+      const tail = await revisionOf(format.tailKey(group));
+      if (tail === before) return;
+      before = tail;
+      await this.#context.pause(WINNER_MS);
+    }
+  }
+
   #jobOf(kv: KeyValue): HeldJob | undefined {
     const job = this.#host.format.heldJobOf(kv);
     if (job === undefined) warnOfUnreadable(this.#host, kv);
     return job;
   }
 
-  /** `inbox` must be the group's whole inbox up to one revision, because the keys of skewed clocks are in any order. */
-  async #sort(group: string, inbox: HeldJob[]): Promise<void> {
+  /**
+   * `inbox` must be the group's whole inbox up to one revision, because the keys of skewed clocks are in any order. Returns
+   * false after a collision.
+   */
+  async #sort(group: string, inbox: HeldJob[]): Promise<boolean> {
     const [host, call] = [this.#host, { signal: this.#context.signal }];
     // The sort is stable, so the ticks order the jobs of one transaction.
     inbox.sort((a, b) => a.modRevision - b.modRevision);
     for (let moved = 0; moved < inbox.length;) {
-      const batch = inbox.slice(moved, moved + this.#batchJobs);
+      const batch = inbox.slice(moved, moved + this.#batchJobs.max);
       try {
         if (!(await commitWrite(host, await append(host, group, batch, call), call))) {
           this.#reported = undefined;
-          return this.#passes.noteCollision();
+          this.#passes.noteCollision();
+          return false;
         }
         moved += batch.length;
       } catch (error) {
-        if (!StoreError.is(error, "TOO_MANY_OPS") || batch.length === 1) throw error;
-        this.#batchJobs = Math.ceil(batch.length / 2);
+        if (!this.#batchJobs.shrinkAfter(error, batch.length)) throw error;
       }
     }
+    return true;
   }
 }

@@ -1,165 +1,107 @@
-/** Finds a job by its id, and lists the jobs of a state. */
-import { compareBytes, decodeUtf8 } from "../../../base/bytes.ts";
+/** Finds a job by its id. */
+import { decodeUtf8 } from "../../../base/bytes.ts";
 import type { RequestOptions } from "../../../client/kv.ts";
 import type { KeyValue } from "../../../protocol/key-value.ts";
-import { following, prefixEnd } from "../../../protocol/range.ts";
-import type { RangeRequest } from "../../../protocol/requests.ts";
-import { pagesOf } from "../../../transport/pagination.ts";
-import { wallNowOf } from "../add/add.ts";
-import { type IndexedJob, type JobFolder, NOT_RUN, placeOf, timeOfId } from "../format.ts";
-import { type QueueHost, warnOfUnreadable } from "../host.ts";
-import type { JobState } from "../job.ts";
+import { newJobWrites } from "../add/add.ts";
+import { replaced, replaceWrite } from "../add/replace.ts";
+import { type JobFolder, PRIORITIES, placeOf, type RepeatedAdd, timeOfId, WAITING_FOLDERS } from "../format.ts";
+import type { QueueHost } from "../host.ts";
+import type { Priority } from "../job.ts";
+import { deleteOf, isUnchanged, type Write } from "../writes.ts";
+import { type Found, foundOf, scan, spansOf, wholeFolder } from "./spans.ts";
 
-/** A job's index key, or its key in `next/`. A held job has no `time`, so it is 0. */
-export interface Found extends IndexedJob {
-  readonly folder: JobFolder;
-  /** The revision of the read. */
+/** The keys of an id, all at one revision. */
+export interface Located {
+  readonly id: string;
   readonly readAt: number;
-  /** The JSON text, if the key itself has it. */
-  readonly data?: string | undefined;
+  readonly data: KeyValue | undefined;
+  /** The index key. A failed job only if the id has no other keys. */
+  readonly job: Found | undefined;
+  readonly next: (Found & RepeatedAdd) | undefined;
 }
 
-export interface FoundWithData extends Found {
-  readonly data: string;
-  /** The revision that has added the job. Undefined in `failed/` and `next/`. */
-  readonly addedAt?: number | undefined;
-}
-
-function foundOf(host: QueueHost, folder: JobFolder, kv: KeyValue, readAt: number): Found | undefined {
-  const job = decode(host, folder, kv);
-  if (job === undefined) warnOfUnreadable(host, kv);
-  return job && { ...NOT_RUN, time: 0, ...job, folder, readAt };
-}
-
-function decode({ format }: QueueHost, folder: JobFolder, kv: KeyValue) {
-  switch (folder) {
-    case "ready":
-    case "delayed":
-      return format.waitingJobOf(folder, kv);
-    case "inbox":
-    case "held":
-      return format.heldJobOf(kv);
-    case "next":
-      return format.nextJobOf(kv);
-    case "running":
-      return format.runningJobOf(kv);
-    case "failed":
-      return format.failureOf(kv);
-  }
-}
-
-export function stateOf(host: QueueHost, { folder, time }: Found): JobState {
-  if (folder === "inbox" || folder === "next") return "held";
-  return folder === "delayed" && time <= wallNowOf(host) ? "ready" : folder;
-}
-
-/** Reads at one revision, because the job may move meanwhile. */
-export async function find(host: QueueHost, id: string, call: RequestOptions): Promise<FoundWithData | undefined> {
+/** Takes a few reads of single keys. If the job is running, or its hint is wrong, the result `lacksIndex`. */
+export async function locateByHint(host: QueueHost, id: string, call: RequestOptions, at?: number): Promise<Located> {
   const { client, format } = host;
-  const { revision, kvs } = await client.get(format.dataKey(id), call);
-  const [data] = kvs;
-  const get = async (key: Uint8Array) => (await client.get(key, { revision, ...call })).kvs[0];
-  const read = async (folder: JobFolder, key: Uint8Array): Promise<Found | undefined> => {
+  const first = await client.get(format.dataKey(id), { revision: at, ...call });
+  const [[data], readAt] = [first.kvs, at ?? first.revision];
+  const get = async (key: Uint8Array) => (await client.get(key, { revision: readAt, ...call })).kvs[0];
+  const read = async (folder: JobFolder, key: Uint8Array, priority?: Priority): Promise<Found | undefined> => {
     const kv = await get(key);
-    return kv && foundOf(host, folder, kv, revision);
+    const job = kv && foundOf(host, { folder, priority }, kv, readAt);
+    return job?.id === id ? job : undefined;
   };
-  const { group, tick, number, ...hint } = placeOf(await get(format.hintKey(id)));
+  const [hint, repeated] = await Promise.all([get(format.hintKey(id)).then(placeOf), read("next", format.nextKey(id))]);
+  const [{ group, tick, number }, next] = [hint, repeated as Located["next"]];
   const head = group === undefined ? {} : placeOf(await get(format.headKey(group)));
   const time = hint.time ?? head.time ?? timeOfId(id);
-  if (data === undefined) {
-    const job = (await read("next", format.nextKey(id))) ?? (await read("failed", format.timedKey("failed", time, id)));
-    return job as FoundWithData | undefined;
-  }
-  const withData = (job: Found) => ({ ...job, data: decodeUtf8(data.value), addedAt: data.createRevision });
-  const reads = (["ready", "delayed"] as const).map((folder) => read(folder, format.timedKey(folder, time, id)));
+  if (data === undefined)
+    return { id, readAt, data, next, job: next ? undefined : await read("failed", format.failedKey(time, id)) };
+
+  const waiting = (priority: Priority) =>
+    WAITING_FOLDERS.map((folder) => read(folder, format.waitingKey(folder, priority, time, id), priority));
+  const among = async (reads: readonly Promise<Found | undefined>[]) => (await Promise.all(reads)).find(Boolean);
+  const likely = next?.priority ?? "normal";
+  const reads = waiting(likely);
   if (group !== undefined && tick !== undefined) reads.push(read("inbox", format.inboxKey(group, tick, id)));
   if (group !== undefined && number !== undefined) reads.push(read("held", format.heldKey(group, number)));
-  const hinted = (await Promise.all(reads)).find((job) => job?.id === id);
-  if (hinted !== undefined) return withData(hinted);
-  // `running/` is short. Only a job that version 1 has added or moved needs the other two.
-  const spans = (["running", "delayed", "ready"] as const).map((folder) => spanOf(folder, format.folder(folder)));
-  for await (const jobs of scan(host, spans, call, revision)) {
-    const job = jobs.find((each) => each.id === id);
-    if (job !== undefined) return withData(job);
+  const job = (await among(reads)) ?? (await among(PRIORITIES.filter((each) => each !== likely).flatMap(waiting)));
+  return { id, readAt, data, next, job };
+}
+
+export function lacksIndex({ data, job }: Located): boolean {
+  return data !== undefined && job === undefined;
+}
+
+/**
+ * Completes results of `locateByHint` that have one revision. One that still `lacksIndex` has none, because somebody has
+ * deleted that key.
+ */
+export async function searchIndexes(
+  host: QueueHost,
+  all: readonly Located[],
+  call: RequestOptions,
+): Promise<readonly Located[]> {
+  const [wanted, jobs] = [new Set(all.filter(lacksIndex).map(({ id }) => id)), new Map<string, Found>()];
+  if (wanted.size === 0) return all;
+  // `running/` is short. The others are needed only for a job that release 0.2.0 has written, or after a delete by hand.
+  const waiting = PRIORITIES.flatMap((priority) => WAITING_FOLDERS.map((each) => wholeFolder(host, each, priority)));
+  const spans = [wholeFolder(host, "running"), ...waiting, ...spansOf(host, "held", 0)];
+  for await (const found of scan(host, spans, call, all[0]!.readAt)) {
+    for (const job of found) if (wanted.has(job.id)) jobs.set(job.id, job);
+    if (jobs.size === wanted.size) break;
   }
-  return undefined;
+  return all.map((located) => ({ ...located, job: located.job ?? jobs.get(located.id) }));
+}
+
+export async function locate(host: QueueHost, id: string, call: RequestOptions): Promise<Located> {
+  return (await searchIndexes(host, [await locateByHint(host, id, call)], call))[0]!;
+}
+
+/** The job that an add of its id has asked for: held behind a run, or else in the place of the stored job. */
+export function repeatedJobOf(host: QueueHost, job: Found | undefined, next: Found & RepeatedAdd): Found {
+  if (job?.folder === "running") return { ...next, isReplaced: true };
+  const { id, key, modRevision, readAt, data } = next;
+  return { ...replaced(host, job, next), id, key, modRevision, readAt, data, isReplaced: true };
+}
+
+/** The job as the application sees it. */
+export function shownOf(host: QueueHost, { data, job, next }: Located): Found | undefined {
+  if (next !== undefined && job?.folder !== "running") return repeatedJobOf(host, job, next);
+  return job && data ? { ...job, data: decodeUtf8(data.value) } : job;
+}
+
+/** Makes the stored keys what the repeated add asks for. The job must not be running. */
+export function settleWrite(host: QueueHost, { id, data, job }: Located, next: RepeatedAdd): Write {
+  if (job !== undefined) return replaceWrite(host, job, next);
+  const isSameData = isUnchanged({ key: host.format.dataKey(id), modRevision: data?.modRevision ?? 0 });
+  return { compare: [isUnchanged(next), isSameData], success: [deleteOf(next.key), ...newJobWrites(host, id, next)] };
 }
 
 /** The failed job with this id that has failed last. */
-export async function findFailed(
-  host: QueueHost,
-  id: string,
-  call: RequestOptions,
-): Promise<FoundWithData | undefined> {
+export async function findFailed(host: QueueHost, id: string, call: RequestOptions): Promise<Found | undefined> {
   let last: Found | undefined;
-  for await (const jobs of list(host, { state: "failed" }, call)) last = jobs.findLast((job) => job.id === id) ?? last;
-  return last as FoundWithData | undefined;
-}
-
-interface Span {
-  readonly folder: JobFolder;
-  readonly key: Uint8Array;
-  readonly rangeEnd: Uint8Array;
-}
-
-const spanOf = (folder: JobFolder, key: Uint8Array, rangeEnd = prefixEnd(key)): Span => ({ folder, key, rangeEnd });
-
-/** The ranges of keys that hold the jobs of a state. `group` narrows only those that are sorted by group. */
-export function spansOf({ format }: QueueHost, state: JobState, now: number, group?: string): readonly Span[] {
-  const whole = (folder: JobFolder): Span => spanOf(folder, format.folder(folder));
-  const [delayed, notDue] = [whole("delayed"), format.timedKey("delayed", now + 1)];
-  if (state === "ready") return [{ ...delayed, rangeEnd: notDue }, whole("ready")];
-  if (state === "delayed") return [{ ...delayed, key: notDue }];
-  if (state !== "held") return [whole(state)];
-  const held = (["held", "inbox"] as const).map((folder) =>
-    group === undefined ? whole(folder) : spanOf(folder, format.groupFolder(folder, group)),
-  );
-  return [...held, whole("next")];
-}
-
-export interface Selection {
-  readonly state: JobState;
-  readonly group?: string | undefined;
-  /** A key. The spans of each state are in the order of their keys. */
-  readonly after?: Uint8Array | undefined;
-}
-
-/** In pages, all at one revision. */
-export async function* list(
-  host: QueueHost,
-  { state, group, after }: Selection,
-  call: RequestOptions,
-): AsyncGenerator<readonly Found[]> {
-  const from = (key: Uint8Array) => (after !== undefined && compareBytes(after, key) >= 0 ? following(after) : key);
-  const spans = spansOf(host, state, wallNowOf(host), group)
-    .map((span) => ({ ...span, key: from(span.key) }))
-    .filter(({ key, rangeEnd }) => compareBytes(key, rangeEnd) < 0);
-  for await (const jobs of scan(host, spans, call))
-    yield jobs.filter((job) => group === undefined || job.group === group);
-}
-
-async function* scan(
-  host: QueueHost,
-  spans: readonly Span[],
-  call: RequestOptions,
-  at?: number,
-): AsyncGenerator<readonly Found[]> {
-  let revision = at;
-  for (const { folder, key, rangeEnd } of spans) {
-    const range: RangeRequest = { kind: "range", key, rangeEnd, revision };
-    for await (const { result } of pagesOf(range, (page) => host.client.request(page, call))) {
-      const readAt = (revision ??= result.revision);
-      yield result.kvs.flatMap((kv) => foundOf(host, folder, kv, readAt) ?? []);
-    }
-  }
-}
-
-/** Reads the data of a listed job. */
-export async function withData(
-  { client, format }: QueueHost,
-  job: Found,
-  call: RequestOptions,
-): Promise<FoundWithData> {
-  const data = job.data ?? (await client.getText(format.dataKey(job.id), { revision: job.readAt, ...call }));
-  return { ...job, data: data ?? "" };
+  for await (const jobs of scan(host, [wholeFolder(host, "failed")], call))
+    last = jobs.findLast((job) => job.id === id) ?? last;
+  return last;
 }

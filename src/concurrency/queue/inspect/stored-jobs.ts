@@ -5,29 +5,45 @@ import { iterate } from "../../../client/loops.ts";
 import { parsedOrUndefined } from "../../json.ts";
 import type { QueueHost } from "../host.ts";
 import { PARALLEL } from "../in-parallel.ts";
-import type { JobState, StoredJob } from "../job.ts";
-import { remove, retry } from "./changes.ts";
-import { type FoundWithData, list, type Selection, stateOf, withData } from "./find.ts";
+import type { GetJobOptions, JobState, StoredJob } from "../job.ts";
+import { type Action, change } from "./changes.ts";
+import { findFailed, locate, shownOf } from "./find.ts";
+import { list, type Selection } from "./list.ts";
+import { type Found, stateOf } from "./spans.ts";
 
-export function storedJobOf(host: QueueHost, job: FoundWithData, state: JobState = stateOf(host, job)): StoredJob {
-  const { id, group, error, attempts, time } = job;
-  const checked = (options: RequestOptions): RequestOptions => {
-    check(CALL_OPTIONS, options);
-    return { signal: options.signal, timeoutMs: options.timeoutMs };
-  };
+function storedJobOf(host: QueueHost, job: Found, state: JobState = stateOf(host, job)): StoredJob {
+  const { id, group, priority, error, attempts, time } = job;
+  const methodOf =
+    (action: Action) =>
+    async (options: RequestOptions = {}): Promise<boolean> => {
+      check(CALL_OPTIONS, options);
+      return await change(host, action, job, { signal: options.signal, timeoutMs: options.timeoutMs });
+    };
   return {
     id,
     state,
     group,
-    data: parsedOrUndefined(job.data),
+    priority,
+    data: parsedOrUndefined(job.data ?? ""),
     attempts,
     error,
     dueAt: state === "held" || state === "failed" ? undefined : time,
     failedAt: state === "failed" ? time : undefined,
     cursor: host.format.restOf(job.key),
-    retry: async (options = {}) => await retry(host, job, checked(options)),
-    remove: async (options = {}) => await remove(host, job, checked(options)),
+    retry: methodOf("retry"),
+    remove: methodOf("remove"),
   };
+}
+
+export async function storedJob(
+  host: QueueHost,
+  id: string,
+  { scanFailed, signal, timeoutMs }: GetJobOptions & RequestOptions,
+): Promise<StoredJob | undefined> {
+  const call = { signal, timeoutMs };
+  const job =
+    shownOf(host, await locate(host, id, call)) ?? (scanFailed ? await findFailed(host, id, call) : undefined);
+  return job && storedJobOf(host, job);
 }
 
 export function storedJobs(
@@ -35,13 +51,16 @@ export function storedJobs(
   selection: Selection,
   { signal, timeoutMs }: RequestOptions,
 ): AsyncGenerator<StoredJob, void, undefined> {
-  return iterate(host.client.host.clock, signal, async function* (signal) {
+  const { client, format } = host;
+  return iterate(client.host.clock, signal, async function* (signal) {
     const call = { signal, timeoutMs };
+    const withData = async (job: Found): Promise<StoredJob> => {
+      const data = job.data ?? (await client.getText(format.dataKey(job.id), { revision: job.readAt, ...call }));
+      return storedJobOf(host, { ...job, data }, selection.state);
+    };
     for await (const jobs of list(host, selection, call)) {
-      for (let from = 0; from < jobs.length; from += PARALLEL) {
-        const read = await Promise.all(jobs.slice(from, from + PARALLEL).map((job) => withData(host, job, call)));
-        yield read.map((job) => storedJobOf(host, job, selection.state));
-      }
+      for (let from = 0; from < jobs.length; from += PARALLEL)
+        yield await Promise.all(jobs.slice(from, from + PARALLEL).map(withData));
     }
   });
 }

@@ -1,5 +1,5 @@
 /**
- * How a worker finds jobs. It keeps only the first page of `ready/` and of `delayed/`.
+ * How a worker finds the jobs of one priority. Its *view* has only the first page of `ready/` and of `delayed/`.
  *
  * A worker sends no transaction that only reads. A stop cancels its reads, and older releases of etcd do not support that there.
  */
@@ -8,11 +8,10 @@ import type { KeyValue } from "../../../protocol/key-value.ts";
 import type { RangeRequest } from "../../../protocol/requests.ts";
 import type { RangeResult } from "../../../protocol/responses.ts";
 import type { ClientCallContext } from "../../call-context.ts";
-import type { IndexedJob, WaitingFolder } from "../format.ts";
+import { type IndexedJob, isRetry, type WaitingFolder } from "../format.ts";
 import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import type { Priority } from "../job.ts";
 import { LONG_KEYS, PAGE_KEYS, type Page, Scan } from "./scan.ts";
-
-export const WAITING_FOLDERS: readonly WaitingFolder[] = ["ready", "delayed"];
 
 export interface WaitingJob extends IndexedJob {
   readonly folder: WaitingFolder;
@@ -24,33 +23,44 @@ export interface WaitingJob extends IndexedJob {
 }
 
 export class Backlog {
+  readonly priority: Priority;
   /** When the last read was sent. */
   readAt: number = -Infinity;
   /** True if a new read may find other jobs. */
   isStale: boolean = true;
-  /** Since when the page has lacked a ready job that ranks another worker first. */
+  /** Since when the view has lacked a ready job that ranks another worker first. */
   lacksOthersSince: number = Infinity;
   readonly #host: QueueHost;
   readonly #scans: Record<WaitingFolder, Scan>;
+  /** Finds the fresh jobs behind a page of due retries. It is never rewound, so it passes each retry about once. */
+  readonly #freshScan: Scan;
   /** Whether a job with this hash ranks this worker first. */
   readonly #isOwn: (hash: number) => boolean;
   /** By key, as a byte string. */
   #jobs = new Map<string, WaitingJob>();
-  /** The last read of `ready/`, if it has reached the end of the folder. The watch then keeps the page up to date. */
+  /** The last read of `ready/`, if it has reached the end of the folder. The watch then keeps the view up to date. */
   #complete: Pick<Page, "from" | "revision"> | undefined;
   /** The puts in `ready/` that the watch has reported since the read in flight began. */
   #putsDuringRead: KeyValue[] | undefined;
   #hasMore = false;
+  #mayHideFresh = false;
   #shortened: PromiseWithResolvers<void> | undefined;
 
-  constructor(host: QueueHost, isOwn: (hash: number) => boolean) {
+  constructor(host: QueueHost, priority: Priority, isOwn: (hash: number) => boolean) {
     this.#host = host;
-    this.#scans = { ready: new Scan(host, "ready"), delayed: new Scan(host, "delayed") };
+    this.priority = priority;
+    this.#scans = { ready: new Scan(host, "ready", priority), delayed: new Scan(host, "delayed", priority) };
+    this.#freshScan = new Scan(host, "delayed", priority);
     this.#isOwn = isOwn;
   }
 
-  get jobs(): Iterable<WaitingJob> {
+  get jobs(): MapIterator<WaitingJob> {
     return this.#jobs.values();
+  }
+
+  hasDueJob(wallNow: number): boolean {
+    for (const { folder, time } of this.jobs) if (folder === "ready" || time <= wallNow) return true;
+    return false;
   }
 
   /** Resolves when the backlog fits into a page again. Undefined if it is not long now. */
@@ -60,7 +70,7 @@ export class Backlog {
 
   /** Makes the next read begin at the start. */
   rewind(): void {
-    for (const folder of WAITING_FOLDERS) this.#scans[folder].rewind();
+    for (const scan of Object.values(this.#scans)) scan.rewind();
     this.invalidate();
   }
 
@@ -81,13 +91,14 @@ export class Backlog {
     const complete = folder === "ready" ? this.#complete : undefined;
     if (complete !== undefined && kv.modRevision <= complete.revision && key >= complete.from) return false;
     scan.include(key);
-    if (folder === "ready" && !this.#isOwn(this.#host.format.hashOf(folder, kv.key))) {
+    if (folder === "delayed") this.#freshScan.include(key);
+    if (folder === "ready" && !this.#isOwn(this.#host.format.hashOf(folder, this.priority, kv.key))) {
       // The job is probably claimed before this worker's turn. So one read then covers all such puts.
       const isFirst = this.lacksOthersSince === Infinity;
       if (isFirst) this.lacksOthersSince = this.#host.client.host.clock.now();
       return isFirst;
     }
-    // If the page lacked an earlier job, this one would overtake it.
+    // If the view lacked an earlier job, this one would overtake it.
     const mayJoin = complete !== undefined && !this.isStale && this.#jobs.size < PAGE_KEYS;
     const job = mayJoin && kv.modRevision > complete.revision ? this.#jobOf(folder, key, kv) : undefined;
     if (job === undefined) this.isStale = true;
@@ -100,7 +111,7 @@ export class Backlog {
     this.isStale ||= this.#hasMore;
   }
 
-  /** Replaces the page. Jobs that are not wanted are left out, and do not hide the jobs behind them. */
+  /** Replaces the view. Jobs that are not wanted are left out, and do not hide the jobs behind them. */
   async read(context: ClientCallContext, isWanted: (job: WaitingJob) => boolean): Promise<void> {
     const { client } = this.#host;
     const puts: KeyValue[] = [];
@@ -111,25 +122,38 @@ export class Backlog {
     this.#putsDuringRead = puts;
     const send = async (range: RangeRequest): Promise<RangeResult> =>
       (await context.retryWithoutSignal(() => client.send(range, { signal: context.cancellation }))).result;
-    const pages = await Promise.all(WAITING_FOLDERS.map((folder) => this.#scans[folder].read(send)));
+    const { ready, delayed } = this.#scans;
+    const [readyPage, delayedPage, freshPage] = await Promise.all([
+      ready.read(send),
+      delayed.read(send),
+      this.#mayHideFresh ? this.#freshScan.read(send) : undefined,
+    ]);
 
     const jobs = new Map<string, WaitingJob>();
-    for (const [i, page] of pages.entries()) {
-      const [folder, before] = [WAITING_FOLDERS[i]!, jobs.size];
-      const scan = this.#scans[folder];
+    /** Returns whether the page has a job to keep. */
+    const keep = (folder: WaitingFolder, scan: Scan, page: Page, isKept: (job: WaitingJob) => boolean): boolean => {
+      let hasJobs = false;
       for (const kv of page.kvs) {
         const key = toByteString(kv.key);
         const job = this.#jobOf(folder, key, kv);
-        if (job === undefined || !isWanted(job)) continue;
-        if (jobs.size === before) scan.include(key);
+        if (job === undefined || !isKept(job)) continue;
+        if (!hasJobs) scan.include(key);
+        hasJobs = true;
         jobs.set(key, job);
       }
       scan.include(page.next);
-      if (page.hasMore && jobs.size === before) this.isStale = true;
-      if (folder === "ready") this.#noteReady(page, jobs.size > before);
-    }
+      return hasJobs;
+    };
+    const hasReady = keep("ready", ready, readyPage, isWanted);
+    const hasDelayed = keep("delayed", delayed, delayedPage, isWanted);
+    const hasFresh = freshPage && keep("delayed", this.#freshScan, freshPage, (job) => !isRetry(job) && isWanted(job));
+    if ((readyPage.hasMore && !hasReady) || (delayedPage.hasMore && !hasDelayed)) this.isStale = true;
+    this.#mayHideFresh = delayedPage.hasMore && jobs.values().some(isRetry);
+    // A free place may be reserved for a fresh job, so the worker must not sleep before it has looked.
+    if (this.#mayHideFresh && !hasFresh && freshPage?.hasMore !== false) this.isStale = true;
+    this.#noteReady(readyPage, hasReady);
     this.#jobs = jobs;
-    this.#hasMore = pages.some(({ hasMore }) => hasMore);
+    this.#hasMore = readyPage.hasMore || delayedPage.hasMore;
     this.#putsDuringRead = undefined;
     for (const kv of puts) this.notePut("ready", kv);
   }
@@ -146,9 +170,12 @@ export class Backlog {
   #jobOf(folder: WaitingFolder, key: string, kv: KeyValue): WaitingJob | undefined {
     const known = this.#jobs.get(key);
     if (known?.modRevision === kv.modRevision) return known;
-    const job = this.#host.format.waitingJobOf(folder, kv);
+    const job = this.#host.format.waitingJobOf(folder, this.priority, kv);
     if (job === undefined) return void warnOfUnreadable(this.#host, kv);
-    const [hash, seenAt] = [this.#host.format.hashOf(folder, kv.key), this.#host.client.host.clock.now()];
+    const [hash, seenAt] = [
+      this.#host.format.hashOf(folder, this.priority, kv.key),
+      this.#host.client.host.clock.now(),
+    ];
     return Object.assign(job, { folder, hash, order: job.order ?? job.modRevision, seenAt });
   }
 }

@@ -2,7 +2,7 @@
 import { forCaller, StoreError } from "../../../base/errors.ts";
 import { type Op, op } from "../../../client/txn.ts";
 import type { Compare, RequestOp } from "../../../protocol/requests.ts";
-import { isAddOp } from "../add/add.ts";
+import { isAddOp, opsAtEnd } from "../add/add.ts";
 import { handOver } from "../groups/groups.ts";
 import { jobText, resend, type WorkerHost } from "../host.ts";
 import { deleteOf, hasHint, isUnchanged, type Write } from "../writes.ts";
@@ -22,7 +22,7 @@ export async function finish(
   onSent: () => void,
 ): Promise<boolean> {
   const [{ client, format }, { id }] = [host, job];
-  const writes = ops.map((one) => (isAddOp(one) && one.repeatOf(host, id)) || one);
+  const writes = opsAtEnd(host, id, ops);
   const addsOwnId = writes.some((one, i) => one !== ops[i]);
   const fences = [isUnchanged(job)];
   const deletes = [deleteOf(job.key), deleteOf(format.dataKey(id))];
@@ -56,8 +56,8 @@ export async function finish(
     shared !== undefined && !isRepeat && (await host.sharedWrites.attempt(shared, onSent))
       ? undefined
       : await sendAlone();
-  // A hand-over needs space, and a full etcd rejects even deletes in a transaction. Without the wait, the job would run again.
-  const { response: refusal, uncertain } = await resend(host, send, ops.length === 0 || job.group !== undefined);
+  // A put needs space, and a full etcd may reject even deletes in a transaction. Without the wait, the job would run again.
+  const { response: refusal, uncertain } = await resend(host, send, true);
   if (refusal === undefined) return true;
   if (refusal.isOwn) {
     // The earlier attempt may still arrive, at a time when its conditions hold.

@@ -6,16 +6,22 @@ import { errorChainOf, forCaller, malformedRequest, StoreError } from "../../../
 import type { Validated } from "../../../client/value-schema.ts";
 import type { KeyValue } from "../../../protocol/key-value.ts";
 import { isRetryable, warnOfFailure } from "../../call-context.ts";
-import { jobText, type WorkerHost } from "../host.ts";
+import { LOSSES_MAX } from "../add/replace.ts";
+import type { IndexedJob } from "../format.ts";
+import { jobText, type WorkerHost, wallNowOf } from "../host.ts";
 import type { Job } from "../job.ts";
 import { escapedStackOf, jobErrorIn, reasonOf } from "../job-error.ts";
+import { Attempt } from "./attempt.ts";
 import type { JobWithData } from "./claims.ts";
 import { finish } from "./finish.ts";
+import { failClaimed } from "./on-failed.ts";
 import type { Registration } from "./registration.ts";
-import { fail, requeue, requeueLost } from "./requeue.ts";
+import { lossText, requeue, requeueLost } from "./requeue.ts";
 
 const DEFAULT_TIMEOUT_MS = 3_600_000;
 const BACKOFF_MS_MAX = 3_600_000;
+/** As long as ordinary errors take to fail a job, by default. */
+const LONG_RETRY_MS = 6 * 3_600_000;
 /** A session renews its lease when two thirds of the TTL are left. With less than this, the cluster is not responding. */
 const OVERDUE_TTL_SHARE = 0.6;
 
@@ -29,9 +35,6 @@ export interface Handler<T> {
   /** Stops the worker. */
   readonly signal: AbortSignal | undefined;
 }
-
-/** "no space": the store has rejected the job's `commit`, because it is full. */
-export type RunOutcome = "finished" | "unfinished" | "no space";
 
 /** A box, because a function can throw `undefined`. */
 interface Thrown {
@@ -86,15 +89,16 @@ export class JobRun<T> {
     return jobText(this.#host, this.#stored.job.id);
   }
 
-  /** Never rejects. If the job's last write fails, its claim stays, and `requeueOrphans` finds it. */
-  async run(): Promise<RunOutcome> {
+  /** Returns whether the job is finished, and never rejects. If its last write fails, its claim stays for `requeueOrphans`. */
+  async run(): Promise<boolean> {
+    const { job } = this.#stored;
     try {
-      await this.#settle(await this.#supervise());
+      if (job.losses >= LOSSES_MAX) await this.#fail(job, lossText(job.losses));
+      else await this.#settle(await this.#supervise());
     } catch (error) {
       warnOfFailure(this.#host.client, "job not settled", `${this.#text} may run again`, error, this.#host.who);
     }
-    if (this.#isFinished) return "finished";
-    return StoreError.is(this.#commitFailure?.error, "NO_SPACE") ? "no space" : "unfinished";
+    return this.#isFinished;
   }
 
   /** Ends when the function has ended, or at the timeout. */
@@ -145,25 +149,17 @@ export class JobRun<T> {
     const validated = await this.#handler.read(data);
     if ("error" in validated) throw validated.error;
     if (stopped.aborted) return undefined;
-    metrics.observeWait(Math.max(0, client.host.clock.wallNow() - job.time));
+    const now = wallNowOf(this.#host);
+    metrics.observeWait(Math.max(0, now - job.time));
     const { fn } = this.#handler;
+    // A signal costs more than the rest of a run, and many functions never read it.
     const readSignal = (): AbortSignal => {
       this.#maySeeAbort = true;
       return stopped.signal;
     };
     this.#maySeeAbort = false;
     try {
-      await fn({
-        id: job.id,
-        data: validated.value,
-        group: job.group,
-        attempt: job.attempts + 1,
-        // A signal costs more than the rest of a run, and many functions never read it.
-        get signal() {
-          return readSignal();
-        },
-        commit: (ops = [], conditions = []) => this.#commit(ops, conditions),
-      });
+      await fn(new Attempt(job, validated.value, now, (ops = [], when = []) => this.#commit(ops, when), readSignal));
       return undefined;
     } catch (error) {
       if (jobErrorIn(error) === undefined) client.host.onJobError?.(this.#text, error);
@@ -219,7 +215,7 @@ export class JobRun<T> {
   }
 
   async #retryOrFail(failure: Thrown): Promise<void> {
-    const [host, { job, data }, { backoffMs, attempts: attemptsMax }] = [this.#host, this.#stored, this.#handler];
+    const [host, { job }, { backoffMs, attempts: attemptsMax }] = [this.#host, this.#stored, this.#handler];
     const [error, { retry = true, retryAfterMs = 0 }] = [reasonOf(failure.error), jobErrorIn(failure.error) ?? {}];
     const isPostponed = retry && retryAfterMs > 0;
     if (!isPostponed) {
@@ -230,16 +226,27 @@ export class JobRun<T> {
       host.metrics.attemptsFailed += 1;
     }
     if (this.#claimant === undefined) return;
-    if (isPostponed) return await requeue(host, { ...job, losses: 0, error }, Math.max(1, retryAfterMs));
+    if (isPostponed) return await this.#retryIn(retryAfterMs, { ...job, losses: 0, error });
     const isFree =
       retry && errorChainOf(failure.error).some((error) => this.#showsStop(error) || this.#showsOutage(error));
     const next = isFree ? { ...job, error } : { ...job, attempts: job.attempts + 1, losses: 0, error };
-    // An add may have replaced the stored data since the claim.
-    if (!retry || (!isFree && next.attempts >= attemptsMax))
-      return await fail(host, next, error, data === undefined ? "" : decodeUtf8(data.value));
+    if (!retry || (!isFree && next.attempts >= attemptsMax)) return await this.#fail(next, error);
     // Without the bound, 0 ms would become NaN.
     const doubledMs = exponentialBackoff(backoffMs, Math.min(job.attempts, 64), Math.max(backoffMs, BACKOFF_MS_MAX));
-    await requeue(host, next, Math.max(1, withJitter(doubledMs, host.client.host.random.next())));
+    await this.#retryIn(withJitter(doubledMs, host.client.host.random.next()), next);
+  }
+
+  #retryIn(delayMs: number, job: IndexedJob): Promise<void> {
+    const [host, now] = [this.#host, wallNowOf(this.#host)];
+    const { retryingSince = now } = job;
+    if (now + delayMs - retryingSince > LONG_RETRY_MS) host.metrics.longRetries += 1;
+    return requeue(host, { ...job, retryingSince }, Math.max(1, delayMs));
+  }
+
+  #fail(job: IndexedJob, error: string): Promise<void> {
+    // An add may have replaced the stored data since the claim.
+    const { data } = this.#stored;
+    return failClaimed(this.#host, job, error, data === undefined ? "" : decodeUtf8(data.value));
   }
 
   /** A closing client rejects the function's own locks. And the function may use the signal that stops its worker. */

@@ -35,7 +35,7 @@ export async function requeueOrphans(
     const { kvs, more } = await context.retry((call) => client.get(from, { ...page, ...call }));
     // Second, because a worker registers before it claims.
     const registered = await context.retry((call) => client.get(format.folder("workers"), { prefix: true, ...call }));
-    const workers = registered.kvs.map((kv) => format.workerOf(kv));
+    const workers = registered.kvs.flatMap((kv) => format.workerOf(kv) ?? []);
     const idle = kvs.flatMap((kv) => {
       const job = format.runningJobOf(kv);
       if (job === undefined) warnOfUnreadable(host, kv);

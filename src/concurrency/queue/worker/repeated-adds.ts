@@ -1,24 +1,23 @@
-/**
- * An add whose id is in the queue overwrites the job's data, and puts `next/<id>`. A claim deletes that key, because its run
- * has the new data. If the job ends without another claim, a worker makes a new job from the key.
- */
+/** Each worker deals with the keys in `next/` (add/replace.ts): it moves a waiting job, and adds one again that has ended. */
+import type { KeyValue } from "../../../protocol/key-value.ts";
 import type { ClientCallContext } from "../../call-context.ts";
-import { newJobWrites } from "../add/add.ts";
-import type { JobKey, NewJob } from "../format.ts";
-import { type QueueHost, warnOfUnreadable } from "../host.ts";
+import type { QueueHost } from "../host.ts";
 import { inParallel } from "../in-parallel.ts";
-import { Passes } from "../passes.ts";
-import { commitWrite, deleteOf, isAbsent, isUnchanged, onlyIf } from "../writes.ts";
-
-/** Each value has a job's data, so a worker keeps only so many. */
-const BATCH_KEYS = 256;
+import { type Located, lacksIndex, locateByHint, searchIndexes, settleWrite } from "../inspect/find.ts";
+import { scan, wholeFolder } from "../inspect/spans.ts";
+import { Passes, RESCAN_MS } from "../passes.ts";
+import { commitWrite } from "../writes.ts";
 
 export class RepeatedAdds {
   readonly #host: QueueHost;
   readonly #context: ClientCallContext;
   readonly #passes: Passes;
+  /** The ids for the next pass. */
+  readonly #reported = new Set<string>();
   /** The ids in `next/` that may be running. */
   readonly #pending = new Set<string>();
+  /** When a pass reads the whole folder again. On etcd, that takes time for each deleted key. */
+  #rescanAt = -Infinity;
 
   constructor(host: QueueHost, context: ClientCallContext) {
     this.#host = host;
@@ -26,13 +25,18 @@ export class RepeatedAdds {
     this.#passes = new Passes(host, context);
   }
 
-  wake(): void {
+  /** Call this for each put in `next/`, and without one if the watch may have missed some. */
+  notePut(kv?: KeyValue): void {
+    if (kv === undefined) this.#rescanAt = -Infinity;
+    else this.#reported.add(this.#host.format.idOfNext(kv));
     this.#passes.wake();
   }
 
   /** Call this when a run of this worker has ended. */
   noteEnd(id: string): void {
-    if (this.#pending.has(id)) this.wake();
+    if (!this.#pending.has(id)) return;
+    this.#reported.add(id);
+    this.#passes.wake();
   }
 
   /** `index` returns the place of this worker among all workers. */
@@ -41,40 +45,54 @@ export class RepeatedAdds {
   }
 
   async #pass(): Promise<void> {
-    const [{ client, format }, { signal }] = [this.#host, this.#context];
-    this.#pending.clear();
-    let batch: (JobKey & NewJob)[] = [];
-    for await (const kv of client.list(format.folder("next"), { signal })) {
-      const next = format.nextJobOf(kv);
-      if (next === undefined) warnOfUnreadable(this.#host, kv);
-      else batch.push(next);
-      if (batch.length < BATCH_KEYS) continue;
-      if (!(await this.#settle(batch))) return;
-      batch = [];
-    }
-    if (batch.length > 0) await this.#settle(batch);
+    const [host, { client, format }, call] = [this.#host, this.#host, { signal: this.#context.signal }];
+    if (client.host.clock.now() >= this.#rescanAt) await this.#rescan();
+    await inParallel([...this.#reported], async (id) => {
+      if (this.#passes.hasCollided) return;
+      this.#reported.delete(id);
+      this.#pending.add(id);
+      // Most often, a worker before this one has dealt with the key.
+      const { count } = await client.get(format.nextKey(id), { countOnly: true, ...call });
+      if (count === 0) return void this.#pending.delete(id);
+      const located = await locateByHint(host, id, call);
+      // The job is almost certainly running. A search would take longer the more jobs run, so a rescan does that.
+      if (!lacksIndex(located)) await this.#settle(located);
+    });
   }
 
-  /** Returns false after a collision. */
-  async #settle(batch: readonly (JobKey & NewJob)[]): Promise<boolean> {
-    const [host, { client, format }, call] = [this.#host, this.#host, { signal: this.#context.signal }];
-    for (const { id } of batch) this.#pending.add(id);
-    // Second, so that a run with older data is either in this list, or has ended.
-    const running = new Set<string | undefined>();
-    for await (const kv of client.list(format.folder("running"), call)) running.add(format.runningJobOf(kv)?.id);
-    let hasCollided = false;
-    const settle = async (next: JobKey & NewJob): Promise<void> => {
-      this.#pending.delete(next.id);
-      // A waiting job has the new data already.
-      const addIfGone = onlyIf([isAbsent(format.dataKey(next.id))], newJobWrites(host, next.id, next));
-      const write = { compare: [isUnchanged(next)], success: [deleteOf(next.key), addIfGone] };
-      if (!(await commitWrite(host, write, call))) hasCollided = true;
-    };
-    await inParallel(
-      batch.filter(({ id }) => !running.has(id)),
-      settle,
-    );
-    if (hasCollided) this.#passes.noteCollision();
-    return !hasCollided;
+  async #rescan(): Promise<void> {
+    const [host, call] = [this.#host, { signal: this.#context.signal }];
+    this.#rescanAt = host.client.host.clock.now() + RESCAN_MS;
+    this.#pending.clear();
+    let running: Set<string> | undefined;
+    for await (const adds of scan(host, [wholeFolder(host, "next")], call)) {
+      if (adds.length === 0) continue;
+      for (const { id } of adds) this.#pending.add(id);
+      const isRunning = (running ??= await this.#runningIds());
+      const [ids, located] = [adds.map(({ id }) => id).filter((id) => !isRunning.has(id)), [] as Located[]];
+      await inParallel(ids, async (id) => located.push(await locateByHint(host, id, call, adds[0]!.readAt)));
+      await inParallel(await searchIndexes(host, located, call), (each) => this.#settle(each));
+      if (!this.#passes.hasCollided) continue;
+      this.#rescanAt = -Infinity;
+      return;
+    }
+  }
+
+  async #runningIds(): Promise<Set<string>> {
+    const [host, ids] = [this.#host, new Set<string>()];
+    for await (const jobs of scan(host, [wholeFolder(host, "running")], { signal: this.#context.signal }))
+      for (const { id } of jobs) ids.add(id);
+    return ids;
+  }
+
+  async #settle(located: Located): Promise<void> {
+    const [host, { id, job, next }] = [this.#host, located];
+    if (next !== undefined && job?.folder === "running") return;
+    this.#pending.delete(id);
+    const call = { signal: this.#context.signal };
+    if (next === undefined || (await commitWrite(host, settleWrite(host, located, next), call))) return;
+    // A claim, an add or another worker has come first. The key may still be there.
+    this.#reported.add(id);
+    this.#passes.noteCollision();
   }
 }

@@ -1,17 +1,17 @@
 /** The transactions that move an unfinished job out of `running/`. Each does nothing if somebody else has moved the job. */
 import { escapeControls } from "../../../base/printable.ts";
+import { type Op, op } from "../../../client/txn.ts";
 import type { Compare, RequestOp } from "../../../protocol/requests.ts";
-import type { TxnResult } from "../../../protocol/responses.ts";
-import { wallNowOf } from "../add/add.ts";
+import { LOSSES_MAX } from "../add/replace.ts";
 import { failedValue, type IndexedJob, storedTime, waitingValue } from "../format.ts";
 import { handOver } from "../groups/groups.ts";
-import { jobText, resend, type WorkerHost } from "../host.ts";
-import { deleteOf, hintAt, isAbsent, isUnchanged, onlyIf, put } from "../writes.ts";
+import { jobText, resend, type WorkerHost, wallNowOf } from "../host.ts";
+import { deleteOf, hintAt, isAbsent, isUnchanged, put } from "../writes.ts";
 
-/** A job fails when it has lost its worker this often in a row. */
-const LOSSES_MAX = 5;
+/** After this many further losses, a job fails without `onFailed`, which may be what kills the process. */
+const ON_FAILED_LOSSES = 2;
 /** Workers read the values of waiting jobs in pages, so their errors are shorter. */
-const ERROR_CHARS_MAX = { waiting: 200, failed: 2_000 };
+export const ERROR_CHARS_MAX = { waiting: 200, failed: 2_000 } as const;
 
 /** Without `delayMs`, the job gets its old place back. */
 export async function requeue(
@@ -20,14 +20,14 @@ export async function requeue(
   delayMs: number = 0,
   conditions: readonly Compare[] = [],
 ): Promise<void> {
-  const [{ format }, { id }] = [host, job];
+  const [{ format }, { id, priority }] = [host, job];
   const error = job.error?.slice(0, ERROR_CHARS_MAX.waiting).toWellFormed();
   const value = waitingValue({ ...job, error, order: delayMs > 0 ? undefined : job.order });
   const time = storedTime(Math.ceil(wallNowOf(host) + delayMs));
   const writes =
     delayMs > 0
-      ? [put(format.timedKey("delayed", time, id), value), hintAt(host, id, time)]
-      : [put(format.timedKey("ready", job.time, id), value)];
+      ? [put(format.waitingKey("delayed", priority, time, id), value), hintAt(host, id, time)]
+      : [put(format.waitingKey("ready", priority, job.time, id), value)];
   await move(host, job, conditions, writes, false);
 }
 
@@ -38,9 +38,15 @@ export async function requeueLost(
   conditions: readonly Compare[] = [],
 ): Promise<void> {
   const losses = job.losses + 1;
-  if (losses < LOSSES_MAX) return await requeue(host, { ...job, losses }, 0, conditions);
+  // Each worker finds an orphan. Only the one that claims it next may call `onFailed`.
+  if (losses < LOSSES_MAX + (host.onFailed === undefined ? 0 : ON_FAILED_LOSSES))
+    return await requeue(host, { ...job, losses }, 0, conditions);
   const { response: data = "" } = await resend(host, () => host.client.getText(host.format.dataKey(job.id)));
-  await fail(host, job, `the job has lost its worker ${losses} times in a row`, data, conditions);
+  await fail(host, job, lossText(losses), data, conditions);
+}
+
+export function lossText(losses: number): string {
+  return `the job has lost its worker ${losses} times in a row`;
 }
 
 /** The data moves too, so that the id is free again. The job's group goes on. */
@@ -50,13 +56,16 @@ export async function fail(
   reason: string,
   data: string,
   conditions: readonly Compare[] = [],
+  ops: readonly Op[] = [],
 ): Promise<void> {
   const [{ client, format, who, metrics }, { id }, time] = [host, job, wallNowOf(host)];
-  const [key, error] = [format.timedKey("failed", time, id), reason.slice(0, ERROR_CHARS_MAX.failed).toWellFormed()];
-  const writes = [deleteOf(format.dataKey(id)), put(key, failedValue({ ...job, data, error })), hintAt(host, id, time)];
+  const [key, error] = [format.failedKey(time, id), reason.slice(0, ERROR_CHARS_MAX.failed).toWellFormed()];
+  const hint = hintAt(host, id, time);
+  const value = failedValue({ ...job, data, error, hinted: hint.kind === "put" });
+  const writes = [deleteOf(format.dataKey(id)), put(key, value), hint];
   // An earlier job with this id may have failed in the same millisecond, by another clock.
   const isNew = isAbsent(key);
-  if (!(await move(host, job, [isNew, ...conditions], writes, true))) return;
+  if (!(await move(host, job, [isNew, ...conditions], writes, true, ops))) return;
   metrics.failed += 1;
   const message = `${jobText(host, id)} is now among the failed jobs: ${escapeControls(JSON.stringify(error))}`;
   client.host.warn(message, "job failed", who);
@@ -68,18 +77,21 @@ async function move(
   conditions: readonly Compare[],
   writes: readonly RequestOp[],
   endsJob: boolean,
+  ops: readonly Op[] = [],
 ): Promise<boolean> {
   const own = [isUnchanged(job), ...conditions];
   const send = async (): Promise<boolean> => {
     for (;;) {
       const next = await handOver(host, endsJob ? job : {});
-      const [compare, success] = [
-        [...own, ...next.compare],
-        [deleteOf(job.key), ...writes, ...next.success],
-      ];
-      const { result } = await host.client.send({ kind: "txn", compare, success, failure: [onlyIf(own, [])] }, {});
+      const moves = [deleteOf(job.key), ...writes, ...next.success].map((request) => ({ request }));
+      const response = await host.client
+        .txn()
+        .if(own, next.compare)
+        .then(...moves, ...ops)
+        .else(op.txn(own))
+        .commit();
       // Otherwise only the group has changed.
-      if (result.succeeded || !(result.results[0] as TxnResult).succeeded) return result.succeeded;
+      if (response.succeeded || !response.results[0].succeeded) return response.succeeded;
     }
   };
   return (await resend(host, send)).response;

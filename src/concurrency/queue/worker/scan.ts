@@ -9,12 +9,13 @@ import type { RangeRequest } from "../../../protocol/requests.ts";
 import type { RangeResult } from "../../../protocol/responses.ts";
 import type { WaitingFolder } from "../format.ts";
 import type { QueueHost } from "../host.ts";
+import type { Priority } from "../job.ts";
 import { RESCAN_MS } from "../passes.ts";
 
 export const PAGE_KEYS = 256;
-/** From so many jobs on, a backlog is *long*. */
+/** From this many jobs on, a backlog is *long*. */
 export const LONG_KEYS: number = 4 * PAGE_KEYS;
-/** If a bounded read has not filled its page, the next one covers so many times as much time. */
+/** If a bounded read has not filled its page, the next one covers this many times as much time. */
 const GROWTH = 4;
 
 export interface Page {
@@ -33,15 +34,17 @@ export interface Page {
 export class Scan {
   readonly #host: QueueHost;
   readonly #folder: WaitingFolder;
+  readonly #priority: Priority;
   /** The first key of the next read, as a byte string. */
   #from: string;
   /** etcd counts a whole range despite a limit. So in a long backlog, a read ends at this time, a few pages on. */
   #until = Infinity;
   #stepMs = 0;
 
-  constructor(host: QueueHost, folder: WaitingFolder) {
+  constructor(host: QueueHost, folder: WaitingFolder, priority: Priority) {
     this.#host = host;
     this.#folder = folder;
+    this.#priority = priority;
     this.#from = this.#keyAt(0);
   }
 
@@ -97,11 +100,11 @@ export class Scan {
   }
 
   #keyAt(time: number): string {
-    return toByteString(this.#host.format.timedKey(this.#folder, time));
+    return toByteString(this.#host.format.waitingKey(this.#folder, this.#priority, time));
   }
 
   /** A malformed key counts as the latest, which ends the bound. */
   #timeOf(kv: KeyValue): number {
-    return this.#host.format.timedIndexOf(this.#folder, kv)?.time ?? Number.MAX_SAFE_INTEGER;
+    return this.#host.format.timedIndexOf(this.#folder, this.#priority, kv)?.time ?? Number.MAX_SAFE_INTEGER;
   }
 }

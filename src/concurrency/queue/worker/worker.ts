@@ -2,31 +2,35 @@
 import { Cancellation, onceAborted } from "../../../base/abort.ts";
 import { forCaller, StoreError } from "../../../base/errors.ts";
 import type { QueueMetrics } from "../../../client/job-metrics.ts";
-import type { KeyValue } from "../../../protocol/key-value.ts";
 import { ClientCallContext } from "../../call-context.ts";
 import { closing } from "../../session.ts";
+import { BatchSize } from "../batch-size.ts";
 import type { RunningJob } from "../format.ts";
 import { Sorter } from "../groups/sorter.ts";
 import { type QueueHost, type WorkerHost, warnOfFullStore } from "../host.ts";
-import { RESCAN_MS } from "../passes.ts";
-import { Backlog, WAITING_FOLDERS, type WaitingJob } from "./backlog.ts";
+import { removeOldFailures } from "../inspect/changes.ts";
+import type { WorkOptions } from "../job.ts";
+import { Passes, RESCAN_MS } from "../passes.ts";
+import type { Backlog, WaitingJob } from "./backlog.ts";
 import { CLAIM_JOBS_MAX, claim, type JobWithData, readUnclaimed } from "./claims.ts";
 import { UnclaimedRuns } from "./full-store.ts";
 import { type Handler, JobRun, type RunEvents } from "./job-run.ts";
 import { requeueOrphans } from "./orphans.ts";
-import { type Choice, choose, RANK_MS, rankOf } from "./ranks.ts";
+import { Places } from "./places.ts";
+import { Backlogs } from "./priorities.ts";
+import { rankMsAfter, rankOf, type Situation } from "./ranks.ts";
 import { type Registration, register } from "./registration.ts";
 import { RepeatedAdds } from "./repeated-adds.ts";
 import { requeue } from "./requeue.ts";
 import { isSuspect, type RunningSuspects, suspectsOf } from "./suspects.ts";
-import { watchFolder } from "./wake-ups.ts";
+import { watchPrefix } from "./wake-ups.ts";
 
 /** How long a stopping worker lets its jobs run before it aborts their signals. */
 const STOP_GRACE_MS = 5_000;
 /** How long a claimed job waits for the place of a finishing one. Then another worker should have it. */
 const PLACE_WAIT_MS = 25;
 
-export interface WorkerOptions<T> extends Handler<T> {
+export interface WorkerOptions<T> extends Handler<T>, Pick<WorkOptions, "onFailed" | "keepFailedMs"> {
   readonly concurrency: number;
   readonly ttl: number;
 }
@@ -37,17 +41,13 @@ export class QueueWorker<T> {
   /** Ends when the worker must claim no more jobs. */
   readonly #context: ClientCallContext;
   readonly #interrupted = new Cancellation();
-  readonly #backlog: Backlog;
+  readonly #abandoned = new Cancellation();
+  readonly #backlogs: Backlogs;
   readonly #unclaimed = new UnclaimedRuns();
   readonly #suspects: RunningSuspects;
   readonly #sorter: Sorter;
   readonly #repeatedAdds: RepeatedAdds;
-  /** The ends of the runs, by the id of the job. They never reject. */
-  readonly #runs = new Map<string, Promise<void>>();
-  /** The runs that have sent their finish. The claims for their places do not wait, so that both share a commit. */
-  readonly #finishing = new Set<string>();
-  /** The runs that have given up their places. */
-  readonly #overdue = new Set<string>();
+  readonly #places: Places;
   /** False until the next rescan, if a run has not ended with its finish. */
   #claimsAhead = true;
   /** The ends of earlier sessions. */
@@ -61,21 +61,20 @@ export class QueueWorker<T> {
   #areWorkersStale = true;
   /** True from a `NO_SPACE` until the next rescan. */
   #isFull = false;
-  /** Lower if the members have a low `maxTxnOps`. */
-  #claimJobsMax = CLAIM_JOBS_MAX;
+  readonly #claimJobs = new BatchSize(CLAIM_JOBS_MAX);
+  #rankMs = rankMsAfter(0);
   #rescanAt = -Infinity;
   #collidedAt = -Infinity;
   #woken = new Cancellation();
   #hasRun = false;
 
   constructor(host: QueueHost, metrics: QueueMetrics, options: WorkerOptions<T>) {
-    this.#host = { ...host, metrics, interrupted: this.#interrupted };
+    const { onFailed } = options;
+    this.#host = { ...host, metrics, onFailed, interrupted: this.#interrupted, abandoned: this.#abandoned };
     this.#options = options;
     this.#context = new ClientCallContext(host.client, { signal: options.signal });
-    this.#backlog = new Backlog(
-      host,
-      (hash) => this.#index < 0 || rankOf({ hash }, this.#index, this.#workers.length) === 0,
-    );
+    this.#places = new Places(options.concurrency);
+    this.#backlogs = new Backlogs(host, (hash) => this.#index < 0 || this.#rankOf({ hash }) === 0);
     this.#suspects = suspectsOf(host.client);
     this.#sorter = new Sorter(host, this.#context);
     this.#repeatedAdds = new RepeatedAdds(host, this.#context);
@@ -88,13 +87,7 @@ export class QueueWorker<T> {
       this.#interrupted.abort(() => new StoreError("CANCELLED", { message: "quorate: the worker is stopping" }));
     const unsubscribe = onceAborted(closed, interrupt);
     const stopped = new Promise<void>((resolve) => onceAborted(context.cancellation, resolve));
-    const tasks = [...WAITING_FOLDERS, "workers" as const].map((folder) => this.#watch(folder));
-    tasks.push(this.#loop());
-    tasks.push(watchFolder(this.#host, "inbox", context, (kv) => this.#sorter.wake(kv)));
-    tasks.push(this.#sorter.run(() => this.#index));
-    tasks.push(watchFolder(this.#host, "next", context, () => this.#repeatedAdds.wake()));
-    tasks.push(this.#repeatedAdds.run(() => this.#index));
-    const ended = Promise.all(tasks.map((task) => task.catch((error: unknown) => this.#fail(error))));
+    const ended = Promise.all(this.#startTasks().map((task) => task.catch((error: unknown) => this.#fail(error))));
 
     await stopped;
     const isByCaller = this.#options.signal?.aborted === true;
@@ -117,16 +110,30 @@ export class QueueWorker<T> {
     this.#woken.abort(() => undefined);
   }
 
-  #watch(folder: "ready" | "delayed" | "workers"): Promise<void> {
-    const onChange = (kv?: KeyValue): void => {
-      if (folder === "workers") this.#areWorkersStale = true;
-      else if (kv === undefined) this.#backlog.rewind();
-      else if (!this.#backlog.notePut(folder, kv)) return;
+  #startTasks(): readonly Promise<void>[] {
+    const [{ client, format }, context, index] = [this.#host, this.#context, () => this.#index];
+    const onWorkers = (): void => {
+      this.#areWorkersStale = true;
       this.#wake();
     };
-    // With a long backlog, each worker would get an event for each job, and need none of them.
-    const resumed = () => (folder === "ready" ? this.#backlog.shortened : undefined);
-    return watchFolder(this.#host, folder, this.#context, onChange, resumed);
+    return [
+      ...this.#backlogs.watch(context, () => this.#wake()),
+      watchPrefix(client, format.folder("workers"), context, onWorkers, { withDeletes: true }),
+      this.#loop(),
+      watchPrefix(client, format.folder("inbox"), context, (kv) => this.#sorter.wake(kv)),
+      this.#sorter.run(index),
+      watchPrefix(client, format.folder("next"), context, (kv) => this.#repeatedAdds.notePut(kv)),
+      this.#repeatedAdds.run(index),
+      this.#removeOldFailures(),
+    ];
+  }
+
+  async #removeOldFailures(): Promise<void> {
+    const [{ keepFailedMs = Infinity }, { signal }] = [this.#options, this.#context];
+    const pass = async (): Promise<void> => {
+      if (this.#index === 0) await removeOldFailures(this.#host, keepFailedMs, { signal });
+    };
+    if (keepFailedMs !== Infinity) await new Passes(this.#host, this.#context).run(() => 0, pass);
   }
 
   async #loop(): Promise<void> {
@@ -144,7 +151,7 @@ export class QueueWorker<T> {
     const now = host.client.host.clock.now();
     if (now >= this.#rescanAt) {
       this.#rescanAt = now + RESCAN_MS;
-      this.#backlog.rewind();
+      this.#backlogs.rewind();
       this.#areWorkersStale = true;
       this.#isFull = false;
       this.#claimsAhead = true;
@@ -153,7 +160,7 @@ export class QueueWorker<T> {
     if (this.#registration === undefined && !this.#isFull) await this.#register();
     if (!this.#areWorkersStale) return;
     this.#areWorkersStale = false;
-    const [own, running] = [this.#registration?.worker, new Set(this.#runs.keys())];
+    const [own, running] = [this.#registration?.worker, new Set(this.#places.runs.keys())];
     // An outage ends the sessions of all workers. So the survivors count no loss for each other's jobs.
     const hasMetOutage = ({ modRevision }: RunningJob): boolean => modRevision <= this.#outageRevision;
     this.#workers = await requeueOrphans(host, own, running, hasMetOutage, context);
@@ -179,87 +186,87 @@ export class QueueWorker<T> {
     const session = this.#registration?.session;
     this.#registration = undefined;
     this.#index = -1;
-    const closed = Promise.all(this.#runs.values()).then(() => session?.[Symbol.asyncDispose]());
+    const closed = Promise.all(this.#places.runs.values()).then(() => session?.[Symbol.asyncDispose]());
     this.#retired = Promise.all([this.#retired, closed]).then(() => {});
   }
 
-  get #freePlaces(): number {
-    return this.#options.concurrency - this.#runs.size + this.#overdue.size;
-  }
-
   /** How many jobs the worker may claim. */
-  get #places(): number {
-    const ahead = this.#claimsAhead && !this.#isFull ? this.#finishing.size : 0;
-    return Math.min(this.#claimJobsMax, this.#freePlaces + ahead);
+  get #claimable(): number {
+    // Without a registration there are no ranks, so all workers of a full store would run the same jobs.
+    if (this.#index < 0 || (this.#isFull && !this.#unclaimed.areAllowed)) return 0;
+    const ahead = this.#claimsAhead && !this.#isFull ? this.#places.finishing : 0;
+    return Math.min(this.#claimJobs.max, this.#places.free + ahead);
   }
 
   #noteFull(): void {
     warnOfFullStore(this.#host);
     this.#isFull = true;
-    this.#backlog.invalidate();
+    this.#backlogs.invalidate();
   }
 
   /** Returns how many milliseconds the worker may sleep. */
   async #startJobs(): Promise<number> {
-    const backlog = this.#backlog;
-    // Without a registration there are no ranks, so all workers of a full store would run the same jobs.
-    const mayStart = this.#index >= 0 && (!this.#isFull || this.#unclaimed.areAllowed);
-    if (!mayStart || this.#places <= 0) return Infinity;
-    const { clock } = this.#host.client.host;
-    const othersWaitMs = (): number => backlog.lacksOthersSince + RANK_MS - clock.now();
-    let { jobs, waitMs } = this.#choose(clock.now() - backlog.readAt);
-    if (jobs.length === 0 && (backlog.isStale || waitMs <= 0 || othersWaitMs() <= 0)) {
-      await backlog.read(this.#context, this.#allowedJobs());
-      ({ jobs, waitMs } = this.#choose("new"));
+    const read = new Set<Backlog>();
+    while (this.#claimable > 0) {
+      const step = this.#backlogs.nextStep(this.#situation, read);
+      if (step.kind === "wait") return step.ms;
+      if (step.kind === "start") {
+        // No `await` may come between the choice and this call, or two workers of a client could each choose a suspect.
+        await this.#startChosen(step.backlog, step.jobs);
+        return 0;
+      }
+      await Promise.all(step.backlogs.map((backlog) => backlog.read(this.#context, this.#isAllowed)));
+      for (const backlog of step.backlogs) read.add(backlog);
     }
-    if (jobs.length === 0) return backlog.isStale ? 0 : Math.min(waitMs, othersWaitMs());
+    return Infinity;
+  }
+
+  get #situation(): Situation {
+    const { clock } = this.#host.client.host;
+    return {
+      now: clock.now(),
+      wallNow: clock.wallNow(),
+      collidedAt: this.#collidedAt,
+      rankOf: this.#rankOf,
+      rankMs: this.#rankMs,
+      isAllowed: this.#isAllowed,
+      running: this.#places.runs,
+      count: this.#claimable,
+      retries: this.#places.retryLimits,
+    };
+  }
+
+  readonly #rankOf = (job: Pick<WaitingJob, "hash">): number => rankOf(job, this.#index, this.#workers.length);
+
+  readonly #isAllowed = (job: WaitingJob): boolean =>
+    this.#isFull ? this.#unclaimed.allows(job, this.#rankOf(job)) : this.#suspects.allows(job, this.#findSuspects);
+
+  /** The reads may have gone past the suspects that had to wait. */
+  readonly #findSuspects = (): void => {
+    this.#backlogs.rewind();
+    this.#wake();
+  };
+
+  async #startChosen(backlog: Backlog, jobs: readonly WaitingJob[]): Promise<void> {
     this.#context.throwIfEnded();
     backlog.remove(jobs);
     const starting = this.#isFull ? this.#runUnclaimed(jobs) : this.#claimAndRun(jobs);
     const suspect = jobs.find(isSuspect);
-    if (suspect !== undefined) this.#suspects.add(starting.then(() => this.#runs.get(suspect.id)));
+    if (suspect !== undefined) this.#suspects.add(starting.then(() => this.#places.runs.get(suspect.id)));
     const taken = await starting.catch((error: unknown) => {
-      if (!StoreError.is(error, "TOO_MANY_OPS") || jobs.length === 1) throw error;
-      this.#claimJobsMax = Math.ceil(jobs.length / 2);
+      if (!this.#claimJobs.shrinkAfter(error, jobs.length)) throw error;
       return 0;
     });
-    if (taken === jobs.length) return 0;
-    // Other workers are ahead of this page.
+    if (taken === jobs.length) return;
+    // Other workers are ahead of this view.
     backlog.invalidate();
-    this.#collidedAt = clock.now();
-    return 0;
-  }
-
-  #allowedJobs(): (job: WaitingJob) => boolean {
-    const [index, count] = [this.#index, this.#workers.length];
-    return (job) =>
-      this.#isFull ? this.#unclaimed.allows(job, index, count) : this.#suspects.allows(job, this.#findSuspects);
-  }
-
-  /** The reads may have gone past the suspects that had to wait. */
-  readonly #findSuspects = (): void => {
-    this.#backlog.rewind();
-    this.#wake();
-  };
-
-  #choose(pageAge: number | "new"): Choice {
-    const { clock } = this.#host.client.host;
-    const [index, count] = [this.#index, this.#workers.length];
-    const page = [...this.#backlog.jobs].filter(this.#allowedJobs());
-    return choose(page, {
-      now: clock.now(),
-      wallNow: clock.wallNow(),
-      pageAge,
-      collidedAt: this.#collidedAt,
-      rankOf: (job) => rankOf(job, index, count),
-      running: this.#runs,
-      count: this.#places,
-    });
+    this.#collidedAt = this.#host.client.host.clock.now();
   }
 
   /** Returns how many jobs the worker has got. */
   async #claimAndRun(jobs: readonly WaitingJob[]): Promise<number> {
-    const claimant = this.#registration!;
+    const [claimant, { clock }] = [this.#registration!, this.#host.client.host];
+    const sentAt = clock.now();
     let claimed: readonly JobWithData[] | undefined;
     try {
       claimed = await claim(this.#host, claimant.worker, jobs);
@@ -272,6 +279,7 @@ export class QueueWorker<T> {
       claimant.session.orphan();
       return 0;
     }
+    this.#rankMs = rankMsAfter(clock.now() - sentAt, this.#rankMs);
     this.#unclaimed.reset();
     await this.#runClaimed(claimed, claimant);
     return claimed.length;
@@ -282,24 +290,24 @@ export class QueueWorker<T> {
     const { clock } = this.#host.client.host;
     const [unstarted, giveUpAt] = [[...claimed], clock.now() + PLACE_WAIT_MS];
     while (unstarted.length > 0 && this.#context.ended === undefined && claimant.session.isAlive) {
-      if (this.#freePlaces > 0) this.#start(unstarted.shift()!, claimant);
+      if (this.#places.free > 0) this.#start(unstarted.shift()!, claimant);
       else if (clock.now() < giveUpAt) {
         this.#woken = new Cancellation();
         await this.#context.pause(PLACE_WAIT_MS, this.#woken);
       } else {
         this.#claimsAhead = false;
-        this.#finishing.clear();
+        this.#places.forgetFinishing();
         break;
       }
     }
     if (unstarted.length === 0) return;
     await Promise.allSettled(unstarted.map(({ job }) => requeue(this.#host, job)));
-    // Otherwise the rest of the page would overtake them.
-    this.#backlog.rewind();
+    // Otherwise the rest of the view would overtake them.
+    this.#backlogs.rewind();
   }
 
   async #runUnclaimed(jobs: readonly WaitingJob[]): Promise<number> {
-    const found = await readUnclaimed(this.#host, jobs, this.#context);
+    const found = await readUnclaimed(this.#host, jobs, this.#context, (id) => this.#unclaimed.skip(id));
     this.#context.throwIfEnded();
     for (const one of found) this.#start(one, undefined);
     return found.length;
@@ -307,12 +315,11 @@ export class QueueWorker<T> {
 
   readonly #runEvents: RunEvents = {
     onFinishing: (id) => {
-      if (!this.#overdue.has(id)) this.#finishing.add(id);
+      this.#places.noteFinishing(id);
       this.#wake();
     },
     onOverdue: (id) => {
-      this.#overdue.add(id);
-      this.#finishing.delete(id);
+      this.#places.noteOverdue(id);
       this.#wake();
     },
   };
@@ -320,14 +327,13 @@ export class QueueWorker<T> {
   #start(stored: JobWithData, claimant: Registration | undefined): void {
     const { id } = stored.job;
     this.#hasRun = true;
-    const ended = new JobRun(this.#host, this.#options, stored, claimant, this.#runEvents).run().then((outcome) => {
-      this.#unclaimed.noteRun(id, outcome, claimant !== undefined);
-      this.#runs.delete(id);
-      this.#finishing.delete(id);
-      this.#overdue.delete(id);
+    this.#places.noteStart(stored.job);
+    const ended = new JobRun(this.#host, this.#options, stored, claimant, this.#runEvents).run().then((isFinished) => {
+      if (!isFinished && claimant === undefined) this.#unclaimed.skip(id);
+      this.#places.noteEnd(id);
       this.#repeatedAdds.noteEnd(id);
       this.#wake();
     });
-    this.#runs.set(id, ended);
+    this.#places.runs.set(id, ended);
   }
 }
