@@ -4,13 +4,16 @@ import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import type { WatchEvent } from "../client/watch.ts";
 import { integerOf, linkTo, useQueryParam } from "./location.ts";
-import { latestChanges, readChanges } from "./past-changes.ts";
+import { latestChanges, readChanges, uncompacted } from "./past-changes.ts";
 import { ownRevisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
+import { MASK } from "./secrets.ts";
 import { ErrorBanner, retryUntilDone, useQuery, useSession, useUnmounted } from "./session.tsx";
-import { displayValue, formatCount, keyName, MASK, pluralize, timeOfDay, toAddress, truncate } from "./text.ts";
+import { displayValue, formatCount, keyName, pluralize, timeOfDay, toAddress, truncate } from "./text.ts";
 
 const MAX_ROWS = 100;
+/** A click shows so many more keys of a list's last revision. */
+const MORE_ROWS = 1_000;
 /** The timeout for loading earlier changes, because one revision may have changed a million keys. */
 const HISTORY_TIMEOUT_MS = 5_000;
 /** The limit for new rows per animation frame. More would slow down the web UI. */
@@ -29,7 +32,7 @@ export function Changes() {
   const [prefix, setPrefix] = useQueryParam("find");
   const [at] = useQueryParam("at");
   const until = integerOf(useQueryParam("until")[0]);
-  const { revisions, error } = useRevisions();
+  const { revisions, error } = useRevisions(prefix);
   const { samples = [], isStale = false } = revisions ?? {};
   const first = integerOf(at);
   const go = (to?: number): void => location.replace(linkTo("changes", { find: prefix, at: to?.toString() }));
@@ -74,32 +77,48 @@ interface ListProps {
   readonly samples: readonly RevisionSample[];
 }
 
-/** How many changes of the last revision in the list do not fit. */
-function leftOfLast(events: readonly WatchEvent[]): number {
-  return events.slice(MAX_ROWS).filter(({ kv }) => kv.modRevision === events[MAX_ROWS - 1]!.kv.modRevision).length;
+/** The first changes, and on request all others of the last revision among them. */
+function PastRows({ events, samples }: Pick<ListProps, "samples"> & { readonly events: readonly WatchEvent[] }) {
+  const [rows, setRows] = useQueryParam("rows");
+  const last = events[MAX_ROWS - 1]?.kv.modRevision;
+  const all = events.filter(({ kv }, i) => i < MAX_ROWS || kv.modRevision === last);
+  const shown = Math.max(MAX_ROWS, integerOf(rows) ?? 0);
+  const left = all.length - shown;
+  return (
+    <>
+      <Rows rows={all.slice(0, shown)} samples={samples} />
+      {left > 0 && (
+        <p class="muted">
+          The last revision also changed {pluralize(left, "more key")}.{" "}
+          <button type="button" onClick={() => setRows(String(shown + MORE_ROWS))}>
+            Show {pluralize(Math.min(left, MORE_ROWS), "more key")}
+          </button>
+        </p>
+      )}
+    </>
+  );
 }
-
-const LeftOfLast = ({ count }: { readonly count: number }) =>
-  count > 0 ? <p class="muted">The last revision also changed {pluralize(count, "more key")}.</p> : null;
 
 function LaterChanges({ prefix, first, samples, go }: ListProps & { first: number; go: (to: number) => void }) {
   const [refreshes, setRefreshes] = useState(0);
-  const load = async (client: Client, signal: AbortSignal) => ({
-    ...(await readChanges(client, prefix, { ...WATCH, first, maxEvents: MAX_ROWS, signal })),
-    time: timeOfDay(Date.now()),
-  });
+  const load = (client: Client, signal: AbortSignal) =>
+    uncompacted(first, async (from) => ({
+      ...(await readChanges(client, prefix, { ...WATCH, first: from, maxEvents: MAX_ROWS, signal })),
+      from,
+      time: timeOfDay(Date.now()),
+    }));
   const { response, error } = useQuery(load, Infinity, refreshes);
-  const events = response?.events ?? [];
+  const { events = [], from = first } = response ?? {};
   const last = events[MAX_ROWS - 1]?.kv.modRevision;
   return (
     <>
       <p>
-        <b>Changes since {timeOf(samples, first)}</b>, from revision {formatCount(first)}, oldest first.
+        <b>Changes since {timeOf(samples, from)}</b>, from revision {formatCount(from)}, oldest first.
+        {from > first && " Older changes were compacted."}
       </p>
       <ErrorBanner error={error} />
-      <Rows rows={events.slice(0, MAX_ROWS)} samples={samples} />
+      <PastRows events={events} samples={samples} />
       {response?.events.length === 0 && <p class="muted empty">No changes since then.</p>}
-      <LeftOfLast count={leftOfLast(events)} />
       {last !== undefined && events.at(-1)!.kv.modRevision > last ? (
         <p class="muted">
           The list ends at revision {formatCount(last)}.{" "}
@@ -144,7 +163,7 @@ function OlderLink({ prefix, until, first }: ListEnd & { readonly prefix: string
 function OlderChanges({ prefix, last, samples }: ListProps & { readonly last: number }) {
   const { isEtcd } = useSession();
   const { response, error } = useQuery(async (client, signal) => {
-    const { first } = await ownRevisions(client, isEtcd, signal);
+    const { first } = await ownRevisions(client, isEtcd, prefix, signal);
     let found = { events: [] as readonly WatchEvent[], from: last + 1 };
     for await (found of latestChanges(client, prefix, { first, last, count: MAX_ROWS, signal }));
     const { events, from } = found;
@@ -157,8 +176,7 @@ function OlderChanges({ prefix, last, samples }: ListProps & { readonly last: nu
         <b>Changes up to revision {formatCount(last)}</b>, newest first.
       </p>
       <ErrorBanner error={error} />
-      <Rows rows={events.slice(0, MAX_ROWS)} samples={samples} />
-      <LeftOfLast count={leftOfLast(events)} />
+      <PastRows events={events} samples={samples} />
       {response !== undefined && <OlderLink prefix={prefix} until={response.until} first={response.first} />}
     </>
   );
@@ -226,7 +244,7 @@ function LiveChanges({ prefix, samples, isStale }: ListProps & { readonly isStal
     };
     const follow = async (): Promise<void> => {
       if (from.current === undefined) {
-        const { first, last } = await ownRevisions(client, isEtcd, unmounted.signal);
+        const { first, last } = await ownRevisions(client, isEtcd, prefix, unmounted.signal);
         from.current = last + 1;
         setRows([]);
         setEnd(undefined);

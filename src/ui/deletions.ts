@@ -3,7 +3,7 @@
  * their mistake. So a deletion and its undo belong to the session, and go on when their panel is closed.
  */
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { deleteKeys, type FolderContext, type KeySpan, type PastKey, restore } from "./folder-operations.ts";
+import { deletedIn, deleteKeys, type FolderContext, type KeySpan, type PastKey, restore } from "./folder-operations.ts";
 import { longWrite } from "./long-writes.ts";
 import { toAddress } from "./text.ts";
 
@@ -19,6 +19,8 @@ export interface Deletion {
   /** The keys that the undo has left out. */
   readonly tooLarge?: readonly PastKey[] | undefined;
   readonly restoredCount?: number | undefined;
+  /** A compaction has taken some or all of the parts. */
+  readonly isCompacted?: boolean | undefined;
   readonly hasConflict?: boolean | undefined;
   readonly error?: Error | undefined;
 }
@@ -32,6 +34,20 @@ export function needsAttention(deletion: Deletion): boolean {
   return isRunning(deletion) || parts.length + tooLarge.length > 0 || (earlier ?? error) !== undefined || hasConflict;
 }
 
+/** The deletion without what lies before the revision `first`. It is the same object if nothing does. */
+function uncompactedPart(deletion: Deletion, first: number): Deletion {
+  const parts = deletion.parts.filter(({ revision }) => revision! >= first);
+  const earlier = deletion.earlier && uncompactedPart(deletion.earlier, first);
+  const isCompacted = parts.length < deletion.parts.length;
+  if (!isCompacted && earlier === deletion.earlier) return deletion;
+  return {
+    ...deletion,
+    parts,
+    earlier: earlier?.parts.length ? earlier : undefined,
+    isCompacted: isCompacted || deletion.isCompacted,
+  };
+}
+
 export class Deletions extends EventTarget {
   /** By the address of the folder. */
   readonly byFolder = new Map<string, Deletion>();
@@ -41,8 +57,9 @@ export class Deletions extends EventTarget {
   /** Deletes the folder, unless a key was written after the revision `seen`. */
   async delete(work: FolderContext, seen: number): Promise<void> {
     const folder = toAddress(work.name);
-    const before = this.byFolder.get(folder);
-    if (isRunning(before)) return;
+    const last = this.byFolder.get(folder);
+    if (isRunning(last)) return;
+    const before = last?.isCompacted === true && last.parts.length === 0 ? undefined : last;
     // One "Undo" covers a deletion that has stopped, and the deletion of the rest.
     let { count, parts } = before?.step === "stopped" ? before : { count: 0, parts: [] as readonly KeySpan[] };
     const earlier = before?.step === "deleted" ? { ...before, hasConflict: false, error: undefined } : before?.earlier;
@@ -71,7 +88,13 @@ export class Deletions extends EventTarget {
     const folder = toAddress(work.name);
     const last = this.byFolder.get(folder)!;
     if (isRunning(last)) return;
-    const { count, parts, earlier, restoredCount: before = 0 } = last.parts.length > 0 ? last : last.earlier!;
+    const {
+      count,
+      parts,
+      earlier,
+      isCompacted,
+      restoredCount: before = 0,
+    } = last.parts.length > 0 ? last : last.earlier!;
     let restoredCount = before;
     const onProgress = (restored: number): void => {
       restoredCount = before + restored;
@@ -79,10 +102,10 @@ export class Deletions extends EventTarget {
     };
     onProgress(0);
     try {
-      const { tooLarge } = await longWrite(() => restore(this.#recorded(work), parts, onProgress));
-      this.#set(folder, { step: "restored", count, parts: [], earlier, restoredCount, tooLarge });
+      const { tooLarge } = await longWrite(() => restore(this.#recorded(work), deletedIn(work, parts), onProgress));
+      this.#set(folder, { step: "restored", count, parts: [], earlier, isCompacted, restoredCount, tooLarge });
     } catch (error) {
-      this.#set(folder, { step: "stopped", count, parts, earlier, restoredCount, error: error as Error });
+      this.#set(folder, { step: "stopped", count, parts, earlier, isCompacted, restoredCount, error: error as Error });
     }
   }
 
@@ -90,6 +113,14 @@ export class Deletions extends EventTarget {
   dismiss(folder: string): void {
     const deletion = this.byFolder.get(folder);
     if (deletion !== undefined) this.#set(folder, { ...deletion, hasConflict: false, error: undefined });
+  }
+
+  /** Ends each "Undo" that needs a revision before `first`. */
+  compact(first: number): void {
+    for (const [folder, deletion] of this.byFolder) {
+      const left = uncompactedPart(deletion, first);
+      if (left !== deletion && !isRunning(deletion)) this.#set(folder, left);
+    }
   }
 
   /** The folder was restored as of `revision`. "Undo" stays if the deletion may have taken newer keys. */

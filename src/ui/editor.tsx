@@ -3,6 +3,7 @@ import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { SideBySide } from "./diff.tsx";
 import { findSyntaxError, type Gap, gapOf, isJson, onOneLine, prettyPrint } from "./json.ts";
+import { Question } from "./question.tsx";
 import { useSession } from "./session.tsx";
 import { fromAddress, readable, toAddress } from "./text.ts";
 
@@ -148,6 +149,30 @@ export function Editor({ draft, newest, hasExpired, isWriting, change, save }: E
   if (isMasked) return <p class="muted">Your edit is hidden, like all values. Press h to continue it.</p>;
   return (
     <form onSubmit={(event) => event.preventDefault()}>
+      {hasConflict && (
+        <Question>
+          <p>
+            {newest !== undefined
+              ? "Conflict: another client changed this key."
+              : hasExpired
+                ? "Conflict: the lease of this key expired, so the key is gone."
+                : draft.hadLease && isEtcd
+                  ? "Conflict: the lease of this key expired, or another client deleted the key."
+                  : "Conflict: another client deleted this key."}
+          </p>
+          <button type="button" onClick={keepMine}>
+            Keep mine
+          </button>
+          <button type="button" onClick={() => change(file === undefined ? theirs : undefined)}>
+            Take theirs
+          </button>
+          {lineEnd !== undefined && theirs?.lineEnd !== undefined && (
+            <div class="conflict" tabIndex={0}>
+              <SideBySide theirs={theirs.text} yours={text} />
+            </div>
+          )}
+        </Question>
+      )}
       {lineEnd === undefined ? (
         <>
           <p class="muted">This value is too large for the editor, or is not plain text. Edit it as a file.</p>
@@ -179,26 +204,6 @@ export function Editor({ draft, newest, hasExpired, isWriting, change, save }: E
           onKeyDown={(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && write(false)}
         />
       )}
-      {hasConflict && (
-        <div class="banner" role="alert">
-          <p>
-            {newest !== undefined
-              ? "Conflict: another client changed this key."
-              : hasExpired
-                ? "Conflict: the lease of this key expired, so the key is gone."
-                : draft.hadLease && isEtcd
-                  ? "Conflict: the lease of this key expired, or another client deleted the key."
-                  : "Conflict: another client deleted this key."}
-          </p>
-          {lineEnd !== undefined && theirs?.lineEnd !== undefined && <SideBySide theirs={theirs.text} yours={text} />}
-          <button type="button" onClick={keepMine}>
-            Keep mine
-          </button>
-          <button type="button" onClick={() => change(file === undefined ? theirs : undefined)}>
-            Take theirs
-          </button>
-        </div>
-      )}
       {syntaxError !== undefined && (
         <SyntaxErrorLine
           text={text}
@@ -210,14 +215,14 @@ export function Editor({ draft, newest, hasExpired, isWriting, change, save }: E
         />
       )}
       {needsConfirmation && !hasConflict && (breaksJson || losesLease) && (
-        <p class="banner" role="alert">
+        <Question cancel={() => setNeedsConfirmation(false)}>
           {breaksJson &&
             "The stored value is JSON. The new value is not valid JSON, so applications may fail to parse it. "}
           {losesLease && "This key had a lease. If you save it now, it has none, and never expires. "}
           <button type="button" onClick={() => write(true)}>
             Save anyway
           </button>
-        </p>
+        </Question>
       )}
       <div class="bar">
         <button type="button" class="primary" disabled={cannotSave} onClick={() => write(false)}>
@@ -233,7 +238,7 @@ export function Editor({ draft, newest, hasExpired, isWriting, change, save }: E
 
 const holdsJson = (value: Uint8Array | undefined): boolean => value !== undefined && isJson(readable(value) ?? "");
 
-function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
+export function Download({ kv: { key, value } }: { readonly kv: StoredKeyValue }) {
   // With this type, browsers never render the value as a document.
   const url = useMemo(
     () => URL.createObjectURL(new Blob([value as Uint8Array<ArrayBuffer>], { type: "application/octet-stream" })),

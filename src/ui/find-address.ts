@@ -21,5 +21,6 @@ async function existingAddress(client: Client, text: string): Promise<string | u
 export async function findAddress(client: Client, text: string): Promise<string> {
   const names = [text, text.trim()].flatMap((name) => [name, name.normalize("NFC"), name.normalize("NFD")]);
   const found = await Promise.all([...new Set(names)].filter(Boolean).map((name) => existingAddress(client, name)));
-  return found.find(Boolean) ?? toAddress(encodeUtf8(text));
+  // The page of a deleted folder offers to restore it.
+  return found.find(Boolean) ?? toAddress(encodeUtf8(text)).replace(/\/$/, "/*");
 }

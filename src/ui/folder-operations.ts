@@ -2,26 +2,37 @@
 import { compareBytes, EMPTY } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
-import type { StoredKeyValue } from "../client/kv.ts";
 import { compare, op } from "../client/txn.ts";
 import { following } from "../protocol/range.ts";
-import { readChanges, uncompacted } from "./past-changes.ts";
 import { NO_KEY } from "./text.ts";
 
 /** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
 const MAX_TXN_KEYS = 100;
 const MAX_TXN_BYTES = 1 << 20;
 /** How many keys are counted or deleted at once. */
-const BATCH_KEYS = 1_000;
+export const BATCH_KEYS = 1_000;
 /** A member rejects reads while more than 16 MiB of responses are in flight. Ten values of 1.5 MiB fit. */
 const READ_CONCURRENCY = 10;
 
-export interface FolderContext {
+export interface FolderReader {
   readonly client: Client;
   readonly name: Uint8Array;
+  readonly signal?: AbortSignal;
+}
+
+export interface FolderContext extends FolderReader {
   /** Called with the revision of each write. */
   readonly changed: (revision: number) => void;
-  readonly signal?: AbortSignal;
+}
+
+/** A key, and a revision that has its value. */
+export interface PastKey {
+  readonly key: Uint8Array;
+  readonly revision: number;
+}
+
+interface PastValue extends PastKey {
+  readonly value: Uint8Array;
 }
 
 /** The keys after `after`, up to and including `last`. Without these two, the whole folder. */
@@ -99,33 +110,25 @@ export async function* findDeleted(work: FolderContext, part: KeySpan) {
     // Without the signal, because older releases of etcd cannot cancel a transaction that only reads.
     const finds = work.client.txn().then(...keys.map(find));
     const { results } = await finds.commit();
-    yield { scanned: keys.length, deleted: keys.filter((_, i) => results[i]?.count === 0) };
+    const deleted = keys.filter((_, i) => results[i]?.count === 0);
+    yield { scanned: keys.length, deleted: deleted.map((key) => ({ key, revision: part.revision! })) };
   }
 }
 
 /** The keys that had no lease. The others are not restored, because without their lease they would never expire. */
-export async function unleased(
-  { client, signal }: FolderContext,
-  keys: readonly Uint8Array[],
-  revision?: number,
-  keysOnly = false,
-) {
-  const found: StoredKeyValue[] = [];
-  for (let i = 0; i < keys.length; i += READ_CONCURRENCY) {
-    const gets = keys.slice(i, i + READ_CONCURRENCY).map((key) => client.get(key, { revision, keysOnly, signal }));
-    for (const { kvs } of await Promise.all(gets)) found.push(...kvs.filter(({ lease }) => lease === 0n));
-  }
+export async function unleased({ client, signal }: FolderContext, keys: readonly PastKey[], keysOnly = false) {
+  const found: PastValue[] = [];
+  const read = async ({ key, revision }: PastKey): Promise<readonly PastValue[]> => {
+    const { kvs } = await client.get(key, { revision, keysOnly, signal });
+    return kvs.filter(({ lease }) => lease === 0n).map(({ value }) => ({ key, revision, value }));
+  };
+  for (let i = 0; i < keys.length; i += READ_CONCURRENCY)
+    found.push(...(await Promise.all(keys.slice(i, i + READ_CONCURRENCY).map(read))).flat());
   return found;
 }
 
 /** The bytes that a key-value takes in a transaction. The key appears twice: in the compare and in the put. */
-const sizeOf = ({ key, value }: StoredKeyValue): number => 2 * key.length + value.length;
-
-/** A key, and a revision that has its value. */
-export interface PastKey {
-  readonly key: Uint8Array;
-  readonly revision: number;
-}
+const sizeOf = ({ key, value }: PastValue): number => 2 * key.length + value.length;
 
 interface Restored {
   count: number;
@@ -136,11 +139,10 @@ interface Restored {
 /** Writes only keys that still do not exist. */
 async function restoreKeys(
   { client, signal, changed }: FolderContext,
-  kvs: readonly StoredKeyValue[],
-  revision: number,
+  kvs: readonly PastValue[],
   restored: Restored,
 ): Promise<void> {
-  const put = ({ key, value }: StoredKeyValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
+  const put = ({ key, value }: PastValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
   let maxBytes = MAX_TXN_BYTES;
   for (let left = kvs; left.length > 0;) {
     let [size, bytes] = [0, 0];
@@ -160,49 +162,29 @@ async function restoreKeys(
         maxBytes = bytes / 2;
         continue;
       }
-      restored.tooLarge.push({ key: left[0]!.key, revision });
+      restored.tooLarge.push({ key: left[0]!.key, revision: left[0]!.revision });
     }
     left = left.slice(size);
   }
 }
 
-/** Restores the deleted keys, and reports their count so far. */
+/** The deleted keys of these ranges, in batches. */
+export async function* deletedIn(work: FolderContext, parts: readonly KeySpan[]) {
+  for (const part of parts) for await (const { deleted } of findDeleted(work, part)) yield deleted;
+}
+
+/** Restores the keys, and reports their count so far. */
 export async function restore(
   work: FolderContext,
-  parts: readonly KeySpan[],
+  batches: Iterable<readonly PastKey[]> | AsyncIterable<readonly PastKey[]>,
   onProgress: (count: number) => void,
 ): Promise<Readonly<Restored>> {
   const restored: Restored = { count: 0, tooLarge: [] };
-  for (const part of parts) {
-    for await (const { deleted } of findDeleted(work, part)) {
-      await restoreKeys(work, await unleased(work, deleted, part.revision), part.revision!, restored);
+  for await (const keys of batches) {
+    for (let i = 0; i < keys.length; i += MAX_TXN_KEYS) {
+      await restoreKeys(work, await unleased(work, keys.slice(i, i + MAX_TXN_KEYS)), restored);
       onProgress(restored.count);
     }
   }
   return restored;
-}
-
-/** `earlierDeletes` reads so many revisions at a time, and at most so often. */
-const [WINDOW_REVISIONS, MAX_WINDOWS] = [1_000, 10];
-/** Other clients write between the batches of a deletion: at most one revision for each key of a batch, or this many. */
-const MIN_GAP_REVISIONS = 10;
-
-/**
- * A large deletion takes several revisions, so `revision` may lie inside one. This finds the deletes in the folder that
- * lead up to it without a long gap. Returns their number, and the revision before the first one. `hasLater` says that a
- * key was deleted after `revision`.
- */
-export async function earlierDeletes({ client, name, signal }: FolderContext, revision: number, hasLater: boolean) {
-  const options = { prefix: true, noPut: true, onlyReadable: true, hasLater, signal };
-  let [count, before] = [0, revision];
-  let last = revision;
-  for (let i = 0; i < MAX_WINDOWS && last >= 1 && before - last < WINDOW_REVISIONS; i++, last -= WINDOW_REVISIONS) {
-    const read = (first: number) => readChanges(client, name, { ...options, first, last });
-    const { events } = await uncompacted(Math.max(1, last + 1 - WINDOW_REVISIONS), read);
-    for (const [at, { length }] of Map.groupBy(events.reverse(), ({ kv }) => kv.modRevision)) {
-      if (before - at > Math.max(MIN_GAP_REVISIONS, length)) return { count, before };
-      [count, before] = [count + length, at - 1];
-    }
-  }
-  return { count, before };
 }

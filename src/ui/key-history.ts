@@ -7,8 +7,6 @@ import { readChanges, uncompacted } from "./past-changes.ts";
 
 /** The view loads and renders this many versions at first, and this many more per click. */
 export const VERSIONS_PER_PAGE = 10;
-/** While the view watches a key, it keeps at most this many versions. */
-const MAX_VERSIONS = 100;
 
 export interface KeyDetails {
   /** `undefined`: the key does not exist. */
@@ -19,8 +17,6 @@ export interface KeyDetails {
   readonly history: readonly WatchEvent[];
   /** What the store has before the last change in `history`. */
   readonly older: "loading" | "unread" | "none";
-  /** Reads older changes. */
-  readonly more: () => Promise<void>;
 }
 
 interface ReadContext {
@@ -39,21 +35,14 @@ export async function watchKey(
 ): Promise<void> {
   const { isEtcd, serializable, signal } = reading;
   const { header, kvs } = await client.get(key, { serializable, signal });
-  const more = async (findsDeletions = true): Promise<void> => {
-    const last = known.history.at(-1);
-    const [newest, revision] = last === undefined ? [kvs[0], header.revision] : [last.prevKv, last.kv.modRevision - 1];
-    const { events, older } = await olderChanges(client, key, newest, revision, { ...reading, findsDeletions });
-    // Meanwhile, new changes may have pushed out the last one.
-    if (last === undefined || last === known.history.at(-1)) update({ history: [...known.history, ...events], older });
-  };
-  let known: KeyDetails = { kv: kvs[0], revision: header.revision, history: [], older: "loading", more };
+  let known: KeyDetails = { kv: kvs[0], revision: header.revision, history: [], older: "loading" };
   const update = (change: Partial<KeyDetails>): void => {
     known = { ...known, ...change };
     notify(known);
   };
   update({});
   // To find a deletion, a real etcd reads all changes of all keys. So it does that only if the user asks.
-  await more(!isEtcd);
+  update(await withOlder(client, key, known, { ...reading, findsDeletions: !isEtcd }));
   const options = { startRevision: header.revision + 1, prevKv: true, requireLeader: !serializable, signal };
   try {
     for await (const { events, revision } of client.watch(key, options)) {
@@ -61,8 +50,8 @@ export async function watchKey(
       update({
         revision,
         kv: newest === undefined ? known.kv : newest.type === "put" ? newest.kv : undefined,
-        history: history.slice(0, MAX_VERSIONS),
-        older: history.length > MAX_VERSIONS ? "unread" : known.older,
+        history: history.slice(0, VERSIONS_PER_PAGE),
+        older: history.length > VERSIONS_PER_PAGE ? "unread" : known.older,
       });
     }
   } catch (error) {
@@ -72,34 +61,36 @@ export async function watchKey(
 }
 
 /**
- * Reads a page of the changes up to `revision`, at which the key was `newest`. It reads them one by one, because a watch
- * from a past revision would read all versions.
+ * Adds a page of older changes. It reads them one by one, because a watch from a past revision would read all
+ * versions.
  */
-async function olderChanges(
+export async function withOlder(
   client: Client,
   key: Uint8Array,
-  newest: StoredKeyValue | undefined,
-  revision: number,
-  { serializable, signal, findsDeletions }: ReadContext & { readonly findsDeletions: boolean },
-): Promise<{ readonly events: readonly WatchEvent[]; readonly older: "unread" | "none" }> {
-  const events: WatchEvent[] = [];
+  known: KeyDetails,
+  { serializable, signal, findsDeletions }: Omit<ReadContext, "isEtcd"> & { readonly findsDeletions: boolean },
+): Promise<KeyDetails> {
+  const history = [...known.history];
+  const oldest = history.at(-1);
+  const [newest, revision] =
+    oldest === undefined ? [known.kv, known.revision] : [oldest.prevKv, oldest.kv.modRevision - 1];
   const readDeletions = async (first: number) =>
     (await readChanges(client, key, { first, last: revision, noPut: true, signal })).events;
   let deletions: readonly WatchEvent[] | undefined;
   for (let [kv, last] = [newest, revision]; ;) {
-    if (kv === undefined && !findsDeletions) return { events, older: "unread" };
+    if (kv === undefined && !findsDeletions) return { ...known, history, older: "unread" };
     if (kv === undefined) deletions ??= await uncompacted(1, readDeletions);
     const event: WatchEvent | undefined =
       kv === undefined ? deletions!.findLast((each) => each.kv.modRevision <= last) : { type: "put", kv };
-    if (event === undefined) return { events, older: "none" };
-    if (events.length === VERSIONS_PER_PAGE) return { events, older: "unread" };
+    if (event === undefined) return { ...known, history, older: "none" };
+    if (history.length === known.history.length + VERSIONS_PER_PAGE) return { ...known, history, older: "unread" };
     last = event.kv.modRevision - 1;
     try {
       [kv] = kv?.version === 1 ? [] : (await client.get(key, { revision: last, serializable, signal })).kvs;
     } catch (error) {
       if (!StoreError.is(error, "COMPACTED")) throw error;
-      return { events: [...events, event], older: "none" };
+      return { ...known, history: [...history, event], older: "none" };
     }
-    events.push(kv === undefined ? event : { ...event, prevKv: kv });
+    history.push(kv === undefined ? event : { ...event, prevKv: kv });
   }
 }

@@ -1,19 +1,22 @@
 /** The key panel: a key's value and its history. */
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Client } from "../client/client.ts";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { compare, op } from "../client/txn.ts";
-import { Difference } from "./diff.tsx";
-import { draftOf, Editor, isLeased, useDraft } from "./editor.tsx";
+import { Download, draftOf, Editor, useDraft } from "./editor.tsx";
 import { getCommand } from "./get-command.ts";
 import { Command } from "./health-issues.tsx";
-import { type KeyDetails, VERSIONS_PER_PAGE, watchKey } from "./key-history.ts";
+import { History, Restore } from "./history.tsx";
+import { type KeyDetails, watchKey } from "./key-history.ts";
+import { Question } from "./question.tsx";
 import type { Revisions } from "./revision-picker.tsx";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
-import { ErrorBanner, isRefusal, ReadOnlyNote, retryUntilDone, useFocus, useSession } from "./session.tsx";
+import { bytesHaveSecret, MASK } from "./secrets.ts";
+import { ErrorBanner, isRefusal, ReadOnlyNote, retryUntilDone, useFocus, useQuery, useSession } from "./session.tsx";
 import {
   bytes,
   displayValue,
+  duration,
   formatCount,
   hex,
   keyName,
@@ -23,46 +26,20 @@ import {
   toAddress,
 } from "./text.ts";
 
-/** The view shows at most this many characters of a value. */
+/** The view shows at most this many characters of a value, until the user asks for all. */
 const MAX_SHOWN_CHARS = 65_536;
+const TTL_REFRESH_MS = 5_000;
 
-/**
- * Compare-and-swap: writes the value, or deletes the key if `value` is `undefined`. Returns the revision, or
- * `undefined` if the key has changed since `seen`.
- */
-async function save(client: Client, key: Uint8Array, seen: number, value: Uint8Array | string | undefined) {
-  const change = value === undefined ? op.delete(key) : op.put(key, value, seen === 0 ? {} : { ignoreLease: true });
+type Change = ReturnType<typeof op.put | typeof op.delete>;
+
+/** Compare-and-swap. Returns the revision, or `undefined` if the key has changed since `seen`. */
+async function save(client: Client, key: Uint8Array, seen: number, change: Change) {
   const { succeeded, header } = await client
     .txn()
     .if(compare.modRevision(key, "=", seen))
     .then(change)
     .commit();
   return succeeded ? header.revision : undefined;
-}
-
-/**
- * A restored value keeps the lease that its key has now. If the key has none, a value that had a lease would never
- * expire.
- */
-function isRestorable(version: StoredKeyValue, newest: StoredKeyValue | undefined): boolean {
-  return version.lease === 0n || isLeased(newest);
-}
-
-interface RestoreProps {
-  readonly version: StoredKeyValue;
-  readonly newest: StoredKeyValue | undefined;
-  readonly restore: (value: Uint8Array) => void;
-  readonly class?: string;
-}
-
-function Restore({ version, newest, restore, class: className }: RestoreProps) {
-  if (version.modRevision === newest?.modRevision) return null;
-  if (!isRestorable(version, newest)) return <span class="muted">had a lease, cannot be restored</span>;
-  return (
-    <button type="button" class={className} onClick={() => restore(version.value)}>
-      Restore
-    </button>
-  );
 }
 
 interface KeyViewProps {
@@ -79,6 +56,8 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   const { first = 1, samples = [], ownCommand = "quorate" } = revisions ?? {};
   const { client, mayWrite, isStale, isMasked, isEtcd, endpoints, user } = useSession();
   const [known, setKnown] = useState<KeyDetails>();
+  /** The history that the user pages through. It stands still, because new versions would push the old ones away. */
+  const [paged, setPaged] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();
   /** The error from reading the key. The view keeps retrying. */
@@ -101,7 +80,10 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
     const notify = (now: KeyDetails): void => {
       setKnown(now);
       // The key was read anew, perhaps from another cluster.
-      if (now.older === "loading") setWritten(0);
+      if (now.older === "loading") {
+        setWritten(0);
+        setPaged(undefined);
+      }
       setReadError(undefined);
     };
     const reading = { isEtcd, serializable: isStale, signal: unmounted.signal };
@@ -122,6 +104,14 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
     return () => unmounted.abort();
   }, [client, past, isStale]);
 
+  /** The user has clicked a version, whose value may be far above its row. */
+  const hasClicked = useRef(false);
+  useLayoutEffect(() => {
+    if (old === undefined || !hasClicked.current) return;
+    hasClicked.current = false;
+    for (const part of ["pre", "h2"]) container.current?.querySelector(part)?.scrollIntoView({ block: "nearest" });
+  }, [old]);
+
   const newest = known?.kv;
   const kv = past === undefined ? newest : old?.kv;
   const mayEdit = mayWrite(key);
@@ -129,15 +119,16 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   useLayoutEffect(() => setError(undefined), [draft?.seen, deleting, past]);
   useLayoutEffect(() => setDeleting(undefined), [newest === undefined, draft === undefined, past]);
   /** Returns the revision, or `undefined` after an error. */
-  const write = async (value: Uint8Array | string | undefined, seen: number, what: string) => {
+  const write = async (change: Change, seen: number, what: string) => {
     // On a slow connection, users click twice.
     if (isWriting) return undefined;
     setWriting(true);
     setError(undefined);
     try {
-      const revision = await save(client, key, seen, value);
+      const revision = await save(client, key, seen, change);
       if (revision === undefined) return "conflict";
       setWritten(revision);
+      setPaged(undefined);
       changed(revision);
       if (past !== undefined) restored(what);
       return revision;
@@ -148,12 +139,14 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
       setWriting(false);
     }
   };
-  const restore = async (value: Uint8Array): Promise<void> => {
-    if ((await write(value, newest?.modRevision ?? 0, "Value restored")) === "conflict")
+  const restore = async ({ value, lease }: StoredKeyValue): Promise<void> => {
+    // A version without a lease must not expire with the lease of a later one.
+    const put = op.put(key, value, { ignoreLease: lease !== 0n });
+    if ((await write(put, newest?.modRevision ?? 0, "Value restored")) === "conflict")
       setError(new Error("Conflict: another client changed this key. Nothing was restored."));
   };
   const remove = async (seen: number): Promise<void> => {
-    const result = await write(undefined, seen, "Key deleted");
+    const result = await write(op.delete(key), seen, "Key deleted");
     if (result !== undefined) setDeleting(result === "conflict" ? result : undefined);
   };
   const shownError = readError ?? pastError ?? error;
@@ -211,7 +204,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             )}
           </div>
           {typeof deleting === "number" && newest !== undefined && (
-            <p class="banner" role="status">
+            <Question role="status" cancel={() => setDeleting(undefined)}>
               Applications will no longer find this key.{" "}
               {newest.lease === 0n
                 ? "You can restore it until its history is compacted."
@@ -222,10 +215,10 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               <button type="button" onClick={() => setDeleting(undefined)}>
                 Cancel
               </button>
-            </p>
+            </Question>
           )}
           {deleting === "conflict" && newest !== undefined && (
-            <div class="banner" role="alert">
+            <Question cancel={() => setDeleting(undefined)}>
               <p>Conflict: another client changed this key. Nothing was deleted.</p>
               <button type="button" onClick={() => setDeleting(undefined)}>
                 Cancel
@@ -233,7 +226,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               <button type="button" onClick={() => remove(newest.modRevision)}>
                 Delete anyway
               </button>
-            </div>
+            </Question>
           )}
           {draft !== undefined ? (
             <Editor
@@ -243,7 +236,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
               isWriting={isWriting || known.revision < written}
               change={setDraft}
               save={async (seen, value) => {
-                const result = await write(value, seen, "Value saved");
+                const result = await write(op.put(key, value, { ignoreLease: seen !== 0 }), seen, "Value saved");
                 if (typeof result === "number") saved(draft.text, result);
                 else if (result === "conflict") setError(new Error("The key has just changed. Nothing was saved."));
               }}
@@ -264,12 +257,18 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
             <h2>History</h2>
           </div>
           <History
+            name={key}
             known={known}
+            paged={paged}
+            page={setPaged}
+            past={past}
+            onOpen={() => {
+              hasClicked.current = true;
+            }}
             first={first}
             samples={samples}
             reveals={reveals && !isMasked}
             restore={mayEdit ? restore : undefined}
-            notify={setError}
           />
         </section>
       </div>
@@ -324,7 +323,23 @@ function KeyMetadata({ name, kv, past, samples }: KeyMetadataProps) {
           </>
         )}
       </span>
+      {kv.lease !== 0n && past === undefined && <TimeLeft lease={kv.lease} />}
     </p>
+  );
+}
+
+/** Shows nothing while the leader cannot tell. */
+function TimeLeft({ lease }: Pick<StoredKeyValue, "lease">) {
+  const { response, error } = useQuery(
+    (client, signal) => client.lease.timeToLive(lease, { signal }),
+    TTL_REFRESH_MS,
+    lease,
+  );
+  const { isStale } = useSession();
+  return response === undefined || error !== undefined || isStale ? null : (
+    <span title="Unless its lease is renewed">
+      expires in <b>{duration(Math.max(0, response.ttl) * 1_000)}</b>
+    </span>
   );
 }
 
@@ -337,101 +352,47 @@ interface ValueProps {
 }
 
 function Value({ kv, form, reveals, isMasked, toggle }: ValueProps) {
-  if (kv === undefined) return <pre class="muted">no value</pre>;
-  const value = displayValue(kv.key, kv.value, reveals);
-  const isBytes = (form === "bytes" && !value.isMasked) || readable(kv.value) === undefined;
-  const text = isMasked
-    ? "••••••••"
-    : isBytes && !value.isMasked
-      ? hex(kv.value.subarray(0, MAX_SHOWN_BYTES))
-      : value.text;
-  const [most, all] = isBytes ? [MAX_SHOWN_BYTES, kv.value.length] : [MAX_SHOWN_CHARS, text.length];
+  /** The mod revision of the version that the user wants to see in full. */
+  const [whole, setWhole] = useState<number>();
+  const isWhole = whole === kv?.modRevision;
+  const shown = useMemo(() => {
+    if (kv === undefined) return undefined;
+    const isBinary = readable(kv.value) === undefined;
+    // `displayValue` looks only at the start of a binary value.
+    const hidesRest = isBinary && isWhole && !reveals && bytesHaveSecret(kv.value);
+    const value = hidesRest ? { text: MASK, isMasked: true } : displayValue(kv.key, kv.value, reveals);
+    const isBytes = !value.isMasked && (form === "bytes" || isBinary);
+    const all = (isBytes ? kv.value : value.text).length;
+    const most = isWhole ? all : isBytes ? MAX_SHOWN_BYTES : MAX_SHOWN_CHARS;
+    const text = isBytes ? hex(kv.value.subarray(0, most)) : value.text.slice(0, most);
+    return { text, hasSecrets: value.isMasked, isBytes, all, most };
+  }, [kv, form, reveals, isWhole]);
+  if (kv === undefined || shown === undefined) return <pre class="muted">no value</pre>;
+  const { text, hasSecrets, isBytes, all, most } = shown;
   return (
     <>
       <pre tabIndex={0} aria-label="The value">
-        {text.slice(0, MAX_SHOWN_CHARS) || " "}
+        {isMasked ? MASK : text || " "}
       </pre>
-      {isMasked && <p class="muted small">Press h to show or edit values.</p>}
-      {all > most && !isMasked && (
-        <p class="muted small">
-          Showing only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "character")}.
-        </p>
-      )}
-      {(value.isMasked || reveals) && !isMasked && (
-        <button type="button" class="link" onClick={toggle}>
-          {reveals ? "Hide secrets" : "Show secrets"}
-        </button>
-      )}
-    </>
-  );
-}
-
-interface HistoryProps {
-  readonly known: KeyDetails;
-  /** The oldest revision that the store has. */
-  readonly first: number;
-  readonly samples: readonly RevisionSample[];
-  readonly reveals: boolean;
-  readonly restore: ((value: Uint8Array) => void) | undefined;
-  readonly notify: (error: Error) => void;
-}
-
-function History({ known: { history, older, kv, more }, first, samples, reveals, restore, notify }: HistoryProps) {
-  const { isMasked } = useSession();
-  const [drawn, setDrawn] = useState(VERSIONS_PER_PAGE);
-  const text = (of: StoredKeyValue | undefined): string =>
-    of === undefined ? "" : displayValue(of.key, of.value, reveals).text;
-  const last = history.at(-1);
-  const [isReading, setReading] = useState(false);
-  const showMore = async (): Promise<void> => {
-    setReading(true);
-    if (older === "unread" && history.length < drawn + VERSIONS_PER_PAGE) await more().catch(notify);
-    setDrawn(drawn + VERSIONS_PER_PAGE);
-    setReading(false);
-  };
-  return (
-    <>
-      <ol class="history">
-        {history.slice(0, drawn).map(({ type, kv: now, prevKv, expired }) => (
-          <li key={now.modRevision} class={type === "delete" ? "deleted" : ""}>
-            <div class="event-header">
-              <b>
-                {type === "delete"
-                  ? expired
-                    ? "lease expired"
-                    : "deleted"
-                  : now.version === 1
-                    ? "created"
-                    : `version ${now.version}`}
-              </b>
-              <span class="muted">
-                {[timeOf(samples, now.modRevision), `revision ${formatCount(now.modRevision)}`]
-                  .filter(Boolean)
-                  .join(", ")}
-              </span>
-              {restore !== undefined && type === "put" && (
-                <Restore class="link" version={now} newest={kv} restore={restore} />
-              )}
-            </div>
-            {!isMasked && (
-              <Difference
-                before={() => text(prevKv)}
-                after={() => text(type === "put" ? now : undefined)}
-                inputs={[prevKv?.modRevision, reveals]}
-                same={prevKv === undefined ? "an empty value" : "no visible change (a hidden secret may differ)"}
-              />
-            )}
-          </li>
-        ))}
-      </ol>
-      {history.length > drawn || older === "unread" ? (
-        <button type="button" class="link" disabled={isReading} onClick={showMore}>
-          {history.length > drawn || last?.prevKv !== undefined ? "Show older changes" : "Search for older changes"}
-        </button>
-      ) : older === "loading" ? null : last !== undefined && last.kv.version !== 1 ? (
-        <p class="muted small">Older versions were compacted and are no longer available.</p>
+      {isMasked ? (
+        <p class="muted small">Press h to show or edit values.</p>
       ) : (
-        first > 1 && <p class="muted small">The store has no history before revision {formatCount(first)}.</p>
+        <div class="bar">
+          {all > most && (
+            <span class="muted small">
+              Showing only the first {formatCount(most)} of {pluralize(all, isBytes ? "byte" : "character")}.{" "}
+              <button type="button" class="link" onClick={() => setWhole(kv.modRevision)}>
+                Show all
+              </button>
+            </span>
+          )}
+          {(isBytes || all > MAX_SHOWN_CHARS) && !hasSecrets && <Download kv={kv} />}
+          {(hasSecrets || reveals) && (
+            <button type="button" class="link" onClick={toggle}>
+              {reveals ? "Hide secrets" : "Show secrets"}
+            </button>
+          )}
+        </div>
       )}
     </>
   );

@@ -3,9 +3,11 @@ import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/ho
 import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
 import type { Client } from "../client/client.ts";
 import { type Deletion, isRunning, needsAttention } from "./deletions.ts";
-import { Folder, PastFolder } from "./folder.tsx";
+import { Folder } from "./folder.tsx";
 import { KeyView } from "./key.tsx";
 import { goToKey, integerOf, useQueryParam } from "./location.ts";
+import { PastFolder } from "./past-folder.tsx";
+import { useEscape } from "./question.tsx";
 import { type Revisions, StaleBanner, TimeField, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { type SearchResult, useSearch } from "./search.ts";
@@ -111,7 +113,10 @@ function parentsOf(address: string): OpenFolders {
 
 export function Keys({ address }: { readonly address: string }) {
   const session = useSession();
-  const { revisions: known, error } = useRevisions();
+  const isFolder = address.endsWith("*");
+  const key = fromAddress(isFolder ? address.slice(0, -1) : address);
+  const { revisions: known, error } = useRevisions(key);
+  useLayoutEffect(() => session.deletions.compact(known?.first ?? 1));
   /** The revision of the latest change that was made here. The view shows it at once. */
   const [own, setOwn] = useState(0);
   const last = Math.max(known?.last ?? 0, own, session.deletions.revision);
@@ -136,8 +141,6 @@ export function Keys({ address }: { readonly address: string }) {
   const callbacks = { changed, restored: (what: string): void => choose(undefined, what) };
   const isStale = revisions?.isStale === true;
   const here = useStaleSession(isStale);
-  const isFolder = address.endsWith("*");
-  const key = fromAddress(isFolder ? address.slice(0, -1) : address);
   return (
     <SessionContext.Provider value={here}>
       <h1 class="visually-hidden">Keys</h1>
@@ -158,9 +161,9 @@ export function Keys({ address }: { readonly address: string }) {
         ) : !isFolder ? (
           <KeyView key={address} name={key} past={past} revisions={revisions} {...callbacks} />
         ) : past === undefined ? (
-          <Folder key={address} name={key} changed={changed} />
+          <Folder key={address} name={key} revisions={revisions} {...callbacks} />
         ) : (
-          <PastFolder key={`${past} ${address}`} name={key} revision={past} {...callbacks} />
+          <PastFolder key={`${past} ${address}`} name={key} revision={past} revisions={revisions} {...callbacks} />
         )}
       </div>
     </SessionContext.Provider>
@@ -379,6 +382,8 @@ function NewKey({ folder }: { readonly folder: string }) {
   const [name, setName] = useState<string>();
   const container = useRef<HTMLFormElement>(null);
   useLayoutEffect(() => container.current?.querySelector("input")?.focus(), [name === undefined]);
+  useFocus(container, "button");
+  useEscape(() => setName(undefined));
   const go = (event: Event): void => {
     event.preventDefault();
     if (name) goToKey(toAddress(encodeUtf8(name)));

@@ -11,18 +11,9 @@ import { ignorePermissionDenied, searchIntervalMs, searchLeases } from "./leased
 import { useQueryParam } from "./location.ts";
 import { StaleBanner, useRevisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
+import { MASK } from "./secrets.ts";
 import { ErrorBanner, type UiSession, useQuery, useSession } from "./session.tsx";
-import {
-  displayValue,
-  duration,
-  formatCount,
-  keyName,
-  MASK,
-  NO_VALUE,
-  pluralize,
-  toAddress,
-  truncate,
-} from "./text.ts";
+import { displayValue, duration, formatCount, keyName, NO_VALUE, pluralize, toAddress, truncate } from "./text.ts";
 
 const MAX_QUEUES = 50;
 const MAX_LEASES = 50;

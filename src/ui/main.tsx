@@ -25,6 +25,7 @@ import { Login, logOut } from "./login.tsx";
 import { useLongWrites } from "./long-writes.ts";
 import { toggleTheme, useMask } from "./preferences.ts";
 import { Queues } from "./queues/queues.tsx";
+import { restoreScrollPositions } from "./scroll-restoration.ts";
 import {
   covers,
   ErrorBanner,
@@ -372,4 +373,5 @@ function Logo() {
 }
 
 guardAgainstDoubleClicks();
+restoreScrollPositions();
 render(<App />, document.body);

@@ -5,7 +5,7 @@ import type { Client } from "../client/client.ts";
 import { decodeMemberStats } from "../health/stats.ts";
 import { appendSamples, type RevisionSample, revisionAt } from "./revision-times.ts";
 import { useQuery, useSession } from "./session.tsx";
-import { NO_KEY, timeOfDay } from "./text.ts";
+import { timeOfDay } from "./text.ts";
 
 const REFRESH_MS = 5_000;
 const HOUR_MS = 3_600_000;
@@ -28,25 +28,26 @@ async function ownSample(client: Client, signal: AbortSignal) {
   return { ...now!, ownCommand };
 }
 
-export async function ownRevisions(client: Client, isEtcd: boolean, signal: AbortSignal) {
+/** `key` is one that the view shows, so that the user may probably read it. */
+export async function ownRevisions(client: Client, isEtcd: boolean, key: Uint8Array | string, signal: AbortSignal) {
   const { time, revision, compactRevision, hasLeader, ownCommand } = await ownSample(client, signal);
-  const first = isEtcd ? await firstOf(client, revision, signal) : Math.max(1, compactRevision);
+  const first = isEtcd
+    ? await firstOf(client, key.length > 0 ? key : "\0", revision, signal)
+    : Math.max(1, compactRevision);
   return { first, last: revision, isStale: hasLeader === 0, sample: { time, revision }, ownCommand };
 }
 
 /** The oldest revision that a real etcd still has. etcd reports it only to a watch that starts before it. */
-async function firstOf(client: Client, last: number, signal: AbortSignal): Promise<number> {
+async function firstOf(client: Client, key: Uint8Array | string, last: number, signal: AbortSignal): Promise<number> {
   try {
-    // No key has this prefix, so the member responds without reading keys.
-    await client.children(NO_KEY, { limit: 1, revision: 1, serializable: true, signal });
+    await client.get(key, { revision: 1, serializable: true, signal });
     return 1;
   } catch (error) {
-    // A real etcd rejects this request for users who may not read all keys.
     if (StoreError.is(error, "PERMISSION_DENIED")) return 1;
     if (!StoreError.is(error, "COMPACTED")) throw error;
   }
   try {
-    await client.watch("\0", { startRevision: 1, requireLeader: false, signal }).next();
+    await client.watch(key, { startRevision: 1, requireLeader: false, signal }).next();
   } catch (error) {
     if (StoreError.is(error, "COMPACTED")) return Number(error.details.compactRevision);
   }
@@ -68,12 +69,16 @@ function useRevisionSamples(newest: RevisionSample | undefined): readonly Revisi
   return useMemo(() => appendSamples(appendSamples([], past ?? []), seen.current), [past, newest]);
 }
 
-/** Polls every few seconds. */
-export function useRevisions(): { readonly revisions: Revisions | undefined; readonly error: Error | undefined } {
+/** Polls every few seconds. `key` is the key or the prefix that the view shows. */
+export function useRevisions(key: Uint8Array | string = "") {
   const { isEtcd } = useSession();
-  const { response: now, error } = useQuery((client, signal) => ownRevisions(client, isEtcd, signal), REFRESH_MS);
+  const { response: now, error } = useQuery(
+    (client, signal) => ownRevisions(client, isEtcd, key, signal),
+    REFRESH_MS,
+    isEtcd && String(key),
+  );
   const samples = useRevisionSamples(now?.sample);
-  const revisions = useMemo(() => now && { ...now, samples }, [now, samples]);
+  const revisions = useMemo((): Revisions | undefined => now && { ...now, samples }, [now, samples]);
   return { revisions, error };
 }
 
@@ -121,7 +126,8 @@ export function TimeField({ text, revisions, chosen, choose }: TimeFieldProps) {
   const chooseOldest = (): void => {
     field.current!.value = "";
     setProblem("");
-    choose(first);
+    // Changes begins after the chosen revision, and the store still has the changes of `first`.
+    choose(Math.max(1, first - 1));
   };
   return (
     <>

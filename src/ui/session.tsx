@@ -235,6 +235,24 @@ const PLAIN_WORDS: Partial<Record<ErrorCode, string>> = {
   FUTURE_REVISION: "The store has not reached this revision.",
 };
 
+const mayLackQuorum = (error: unknown): error is StoreError =>
+  StoreError.is(error) && (["NO_LEADER", "TIMEOUT"].includes(error.code) || "missingMembers" in error.details);
+
+/** Whether the cluster has had a quorum since this error. Nothing retries a failed write, so its error would stay. */
+function useRecovery(client: Client | undefined, error: Error | undefined): boolean {
+  const [ended, setEnded] = useState<Error>();
+  useEffect(() => {
+    if (client === undefined || !mayLackQuorum(error)) return undefined;
+    const unmounted = new AbortController();
+    const { signal } = unmounted;
+    // Each user may list the members, and a linearizable read needs a quorum.
+    const probe = () => client.members.list({ linearizable: true, signal }).then(() => setEnded(error));
+    void retryUntilDone(probe, signal, () => {});
+    return () => unmounted.abort();
+  }, [client, error]);
+  return ended === error;
+}
+
 /** Shows an error. If authentication was just enabled, or the users have changed, shows the login form instead. */
 export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   const session = useContext(SessionContext);
@@ -242,6 +260,13 @@ export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   useEffect(() => {
     if (mustLogIn) session.showLogin();
   }, [mustLogIn]);
+  if (useRecovery(session?.client, error) && mayLackQuorum(error))
+    return (
+      <p class="muted" role="status">
+        The cluster is available again. The last request{" "}
+        {error.outcome === "rejected" ? "has changed nothing" : "may or may not have been applied"}.
+      </p>
+    );
   return error === undefined || mustLogIn ? null : (
     <p class="banner" role="alert">
       <Prose text={(StoreError.is(error) && PLAIN_WORDS[error.code]) || bareMessageOf(error, ALL_PREFIXES)} />

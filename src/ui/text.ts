@@ -1,6 +1,7 @@
 /** Formats keys and values for display. They are untrusted input, so no function here trusts their bytes. */
-import { decodeUtf8, encodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
-import { isJson, onOneLine, prettyPrint } from "./json.ts";
+import { encodeUtf8, fromByteString, toByteString } from "../base/bytes.ts";
+import { isJson, prettyPrint } from "./json.ts";
+import { bytesHaveSecret, type DisplayValue, isSecretKey, MASK, maskSecrets, mayHaveSecret } from "./secrets.ts";
 
 /** The web UI shows at most this many bytes of a binary value. */
 export const MAX_SHOWN_BYTES = 4_096;
@@ -56,65 +57,6 @@ export const toAddress = (key: Uint8Array): string =>
 export const fromAddress = (text: string): Uint8Array =>
   fromByteString(text.replace(/%([0-9a-f]{2})/gi, (_, code: string) => String.fromCharCode(Number.parseInt(code, 16))));
 
-const SECRET = /pass(word|wd|phrase)|secret|token|credential|(api|private|access|encryption|signing)[-_ ]?key/i;
-export const MASK = "••••••••";
-
-/** A password in a URL, such as `postgres://shop:secret@db`. Some applications write `:\/\/` in JSON. */
-const URL_PASSWORD = /(:(?:\\?\/){2}[^\s/:@"]*:)[^\s/"]+(?=@)/g;
-/** An inline setting, such as `password=secret` in `host=db password=secret`. */
-const INLINE_SETTING = /(?<![\w-])([\w-]+=)[^\s&;,"']+/g;
-/** A line of a configuration file, such as `password: secret`. */
-const SETTING_LINE = /^([ \t]*["']?[\w.-]+["']?[ \t]*[:=][ \t]*).+$/gm;
-
-/** A field of JSON within other text, such as an error message. The text may end within the value. */
-const JSON_FIELD = /("[\w .-]{1,64}" ?: ?)(?:"[^"\\]*(?:\\.[^"\\]*)*"?|[\w.+-]+)/g;
-/** A field as Node.js prints it, such as `{ password: 'secret' }`. */
-const PRINTED_FIELD = /(?<![\w-])([\w-]+'?: )'[^'\\\n]*(?:\\.[^'\\\n]*)*'?/g;
-/** The token of an HTTP `Authorization` header. */
-const BEARER_TOKEN = /\b(Bearer )[\w.~+/=-]{8,}/g;
-/** JSON in so many nested strings is searched for secrets. A deeper string that names a secret is masked as a whole. */
-const MAX_NESTING = 4;
-
-const maskIfSecret = (all: string, name: string): string => (SECRET.test(name) ? name + MASK : all);
-const masked = (text: string): string =>
-  text
-    .replace(URL_PASSWORD, `$1${MASK}`)
-    .replace(INLINE_SETTING, maskIfSecret)
-    .replace(JSON_FIELD, maskIfSecret)
-    .replace(PRINTED_FIELD, maskIfSecret)
-    .replace(BEARER_TOKEN, `$1${MASK}`);
-const mayHaveSecret = (text: string): boolean => SECRET.test(text) || masked(text) !== text;
-
-/** Pretty-prints valid JSON with its secrets masked. */
-function maskedJson(text: string, nesting: number): DisplayValue {
-  let isMasked = false;
-  const hide = (token: string, isName: boolean): string | undefined => {
-    const other = !isName ? maskedToken(token, nesting) : SECRET.test(token) ? `"${MASK}"` : token;
-    if (other === token) return undefined;
-    isMasked = true;
-    return other;
-  };
-  return { text: prettyPrint(text, hide), isMasked };
-}
-
-/** A string may contain JSON, as the data of a failed job does. */
-function maskedToken(token: string, nesting: number): string {
-  if (!token.startsWith('"') || !mayHaveSecret(token)) return token;
-  if (nesting === MAX_NESTING) return `"${MASK}"`;
-  const text: string = JSON.parse(token);
-  const inner = isJson(text) || isJsonString(text) ? maskedJson(text, nesting + 1) : undefined;
-  const safe = inner === undefined ? masked(text) : inner.isMasked ? onOneLine(inner.text, "") : text;
-  return safe === text ? token : JSON.stringify(safe);
-}
-
-const isJsonString = (text: string): boolean => text.startsWith('"') && isJson(`[${text}]`);
-
-export interface DisplayValue {
-  readonly text: string;
-  /** A part of the value is masked. */
-  readonly isMasked: boolean;
-}
-
 /** A cache, because a value may be a megabyte long, and the web UI needs its text several times. */
 const cache = [new WeakMap<Uint8Array, DisplayValue>(), new WeakMap<Uint8Array, DisplayValue>()] as const;
 
@@ -128,23 +70,16 @@ export function displayValue(key: Uint8Array, value: Uint8Array, reveals = false
 
 function textOf(key: Uint8Array, value: Uint8Array, reveals: boolean): DisplayValue {
   const text = readable(value);
-  if (!reveals && (SECRET.test(keyName(key)) || /-----BEGIN [A-Z ]*PRIVATE KEY/.test(text ?? ""))) {
+  if (!reveals && (isSecretKey(keyName(key)) || /-----BEGIN [A-Z ]*PRIVATE KEY/.test(text ?? ""))) {
     return { text: MASK, isMasked: true };
   }
   if (text === undefined) {
     const shown = value.subarray(0, MAX_SHOWN_BYTES);
-    // Anybody can decode a secret from hexadecimal.
-    const isMasked = !reveals && mayHaveSecret(decodeUtf8(shown));
+    const isMasked = !reveals && bytesHaveSecret(shown);
     return { text: isMasked ? MASK : hex(shown), isMasked };
   }
-  if (reveals || !mayHaveSecret(text)) return { text: isJson(text) ? prettyPrint(text) : text, isMasked: false };
-  if (isJson(text)) return maskedJson(text, 0);
-  if (isJsonString(text)) {
-    const string = maskedJson(text, 0);
-    if (string.isMasked) return string;
-  }
-  const safe = masked(text).replace(SETTING_LINE, maskIfSecret);
-  return { text: safe, isMasked: safe !== text };
+  if (!reveals && mayHaveSecret(text)) return maskSecrets(text);
+  return { text: isJson(text) ? prettyPrint(text) : text, isMasked: false };
 }
 
 /** Adds thousands separators. The first call of `toLocaleString` would take 30 ms. */

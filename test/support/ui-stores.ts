@@ -1,11 +1,14 @@
 /** The stores on which the web UI must work alike. */
+import { spawnSync } from "node:child_process";
 import { beforeEach, describe, expect, onTestFinished } from "vitest";
 import { type Client, op } from "../../src/index.ts";
 import { BROWSER } from "./browser.ts";
 import { start, temporaryDir } from "./cli.ts";
 import { EtcdCluster } from "./etcd-cluster.ts";
+import { EtcdUsers } from "./etcd-users.ts";
 import { openClient, openNode } from "./node.ts";
 import { realEtcd } from "./real-etcd.ts";
+import { PASSWORD } from "./users.ts";
 import { uiOf } from "./web-ui.ts";
 
 export interface Store {
@@ -13,6 +16,8 @@ export interface Store {
   readonly client: Client;
   /** The process of a real etcd. */
   readonly pid?: number | undefined;
+  /** The web UI asks for a login. This user may use only `list/` and `queues/`. */
+  readonly user?: string | undefined;
 }
 
 async function member(): Promise<Store> {
@@ -31,13 +36,27 @@ async function replicas(): Promise<Store> {
   return { ui: uiOf(second), client: first.client() };
 }
 
-async function etcd(): Promise<Store> {
+async function etcd(user?: string): Promise<Store> {
   const cluster = await EtcdCluster.start(realEtcd()!, 1);
   onTestFinished(() => cluster[Symbol.asyncDispose]());
   const endpoints = cluster.endpoints.join();
   const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
   await ui.until(({ stdout }) => stdout.includes("\n"));
-  return { ui: ui.stdout.trim(), client: await openClient({ endpoints }), pid: cluster.pids[0] };
+  // Only now, because `quorate ui` would ask for `--user`, and the page would then need no login.
+  if (user !== undefined) {
+    const users = new EtcdUsers(`http://${endpoints}`);
+    for (const name of ["root", user]) await users.add(name, PASSWORD);
+    for (const folder of ["list", "queues"]) await users.grant(user, `${folder}/`, `${folder}0`);
+    await users.enable(PASSWORD);
+  }
+  const login = user === undefined ? {} : { username: "root", password: PASSWORD };
+  return { ui: ui.stdout.trim(), client: await openClient({ endpoints, ...login }), pid: cluster.pids[0], user };
+}
+
+/** An etcd before 3.5.13 cannot say where its past changes end. */
+export function lacksPastChanges({ pid }: Store): boolean {
+  if (pid === undefined) return false;
+  return /etcd Version: 3\.5\.(\d|1[0-2])\b/.test(spawnSync(realEtcd()!, ["--version"], { encoding: "utf8" }).stdout);
 }
 
 /**
@@ -70,14 +89,15 @@ export const SLOW_LINK = `WebSocket = class extends WebSocket {
 const STORES = [
   { name: "a member", begin: member, tags: [] },
   { name: "replicas with the autopilot", begin: replicas, tags: ["nightly"] },
-  { name: "a real etcd", begin: etcd, tags: ["nightly"] },
+  { name: "a real etcd", begin: () => etcd(), tags: ["nightly"] },
 ];
+const WITH_LOGIN = { name: "a real etcd with a login", begin: () => etcd("amy"), tags: ["nightly"] };
 
-/** Defines the same tests for each store. `begin` starts one. */
-export function describeEachStore(define: (begin: () => Promise<Store>) => void): void {
-  for (const { name, begin, tags } of STORES) {
+/** Defines the same tests for each store. `begin` starts one. With `logsIn`, the tests can handle a store's `user`. */
+export function describeEachStore(define: (begin: () => Promise<Store>) => void, { logsIn = false } = {}): void {
+  for (const { name, begin, tags } of logsIn ? [...STORES, WITH_LOGIN] : STORES) {
     describe.skipIf(BROWSER === undefined)(`in Chromium (skipped if not installed), on ${name}`, { tags }, () => {
-      beforeEach(({ skip }) => skip(begin === etcd && realEtcd() === undefined, "needs etcd from 3.5 on"));
+      beforeEach(({ skip }) => skip(name.includes("etcd") && realEtcd() === undefined, "needs etcd from 3.5 on"));
       define(begin);
     });
   }

@@ -2,6 +2,7 @@
 import type { Locator, Page } from "playwright-core";
 import { expect } from "vitest";
 import { JobError, type Queue } from "../../src/index.ts";
+import { PASSWORD } from "./users.ts";
 
 /** The address of a member's web UI. */
 export const uiOf = ({ clientUrl }: { readonly clientUrl?: string | undefined }): string =>
@@ -15,6 +16,16 @@ export const editor = (page: Page): Locator => page.getByRole("textbox", { name:
 export async function typeInto(field: Locator, text: string): Promise<void> {
   await field.press("ControlOrMeta+A");
   await field.page().keyboard.type(text);
+}
+
+/** Loads a view anew, as after a reload, and logs in as `user`. */
+export async function visit(page: Page, { ui, user }: { ui: string; user?: string | undefined }, place: string) {
+  await page.goto("about:blank");
+  await page.goto(`${ui}#/${place}`);
+  if (user === undefined) return;
+  await page.getByLabel("Name", { exact: true }).fill(user);
+  await typeInto(page.getByLabel("Password"), `${PASSWORD}\n`);
+  await page.getByRole("banner").getByText(user).waitFor();
 }
 
 /** Lets each job that is due fail for good. That causes process warnings. */

@@ -4,6 +4,7 @@ import { inParallel, PARALLEL } from "../../concurrency/queue/in-parallel.ts";
 import type { FailedJob } from "../../concurrency/queue/job.ts";
 import type { Queue } from "../../concurrency/queue/queue.ts";
 import { longWrite } from "../long-writes.ts";
+import { Question } from "../question.tsx";
 import { ErrorBanner, ReadOnlyNote, useSession, useUnmounted } from "../session.tsx";
 import { fromAddress, keyName, pluralize } from "../text.ts";
 import { keysOf, queueAt } from "./read.ts";
@@ -25,7 +26,7 @@ const ACTIONS = {
   },
 } as const;
 
-interface Question {
+interface BulkAction {
   readonly action: keyof typeof ACTIONS;
   readonly count: number;
 }
@@ -36,14 +37,14 @@ interface Snapshot {
   readonly rest: AsyncIterable<FailedJob>;
 }
 
-interface Progress extends Question {
+interface Progress extends BulkAction {
   readonly done: number;
   readonly skipped: number;
   readonly isRunning: boolean;
   readonly error?: Error;
 }
 
-async function questionOf(queue: Queue, action: Question["action"]): Promise<(Question & Snapshot) | undefined> {
+async function questionOf(queue: Queue, action: BulkAction["action"]): Promise<(BulkAction & Snapshot) | undefined> {
   const { failed: count } = await queue.counts();
   const rest = queue.failed();
   // The first read fixes the revision of the whole loop.
@@ -52,7 +53,7 @@ async function questionOf(queue: Queue, action: Question["action"]): Promise<(Qu
 }
 
 /** Takes at most `count` jobs, because more may have failed between the count and the snapshot. */
-async function applyToAll({ action, count, first, rest }: Question & Snapshot, applied: (isDone: boolean) => void) {
+async function applyToAll({ action, count, first, rest }: BulkAction & Snapshot, applied: (isDone: boolean) => void) {
   const apply = (jobs: readonly FailedJob[]) => inParallel(jobs, async (job) => applied(await job[action]()));
   const batch = [first];
   let left = count;
@@ -72,7 +73,7 @@ interface AllFailedProps {
 export function AllFailed({ address, count, changed }: AllFailedProps) {
   const { client, mayWrite } = useSession();
   const closed = useUnmounted();
-  const [asked, setAsked] = useState<Question & Snapshot>();
+  const [asked, setAsked] = useState<BulkAction & Snapshot>();
   const [askError, setAskError] = useState<Error>();
   const [progress, setProgress] = useState<Progress>();
   const cancel = useRef<HTMLButtonElement>(null);
@@ -80,13 +81,13 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
   useLayoutEffect(() => cancel.current?.focus(), [asked]);
   // A snapshot uses the client that has read it.
   useLayoutEffect(() => setAsked(undefined), [client]);
-  const ask = async (action: Question["action"]): Promise<void> => {
+  const ask = async (action: BulkAction["action"]): Promise<void> => {
     setAskError(undefined);
     await questionOf(queueAt(client, address), action).then(setAsked, setAskError);
     // The list must not be older than the question.
     changed();
   };
-  const confirm = async (question: Question & Snapshot): Promise<void> => {
+  const confirm = async (question: BulkAction & Snapshot): Promise<void> => {
     const now = { ...question, done: 0, skipped: 0, isRunning: true };
     const applied = (isDone: boolean): void => {
       now[isDone ? "done" : "skipped"] += 1;
@@ -118,7 +119,7 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
         </div>
       )}
       {mayChange && asked !== undefined && (
-        <div class="banner" role="alert">
+        <Question cancel={() => setAsked(undefined)}>
           <p>{ACTIONS[asked.action].effect}</p>
           <button type="button" ref={cancel} onClick={() => setAsked(undefined)}>
             Cancel
@@ -126,7 +127,7 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
           <button type="button" class={asked.action === "remove" ? "danger" : "primary"} onClick={() => confirm(asked)}>
             {ACTIONS[asked.action].verb} {pluralize(asked.count, "job")}
           </button>
-        </div>
+        </Question>
       )}
       <ErrorBanner error={askError ?? progress?.error} />
       <p role="status" class="result">

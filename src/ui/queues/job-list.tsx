@@ -2,8 +2,9 @@
 import { EMPTY, encodeUtf8 } from "../../base/bytes.ts";
 import type { JobState } from "../../concurrency/queue/job.ts";
 import { linkTo } from "../location.ts";
+import { MASK } from "../secrets.ts";
 import { ErrorBanner, useQuery, useSession } from "../session.tsx";
-import { dateAndTime, displayValue, formatCount, keyName, MASK, NO_VALUE, readableBytes, truncate } from "../text.ts";
+import { dateAndTime, displayValue, formatCount, keyName, NO_VALUE, readableBytes, truncate } from "../text.ts";
 import { linkToJob, queueAt, REFRESH_MS, readJobs, storedData } from "./read.ts";
 
 const PAGE_JOBS = 25;
@@ -28,7 +29,7 @@ export function JobList({ address, state, after, changes }: JobListProps) {
       });
       return jobs.map((job) => ({
         job,
-        data: truncate(displayValue(...storedData(address, job)).text.replace(/\n */g, " ")),
+        data: truncate(displayValue(EMPTY, storedData(job)).text.replace(/\n */g, " ")),
         reason: job.error && truncate(displayValue(EMPTY, readableBytes(job.error)).text),
       }));
     },

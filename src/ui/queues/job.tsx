@@ -2,8 +2,10 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { EMPTY, encodeUtf8 } from "../../base/bytes.ts";
 import type { StoredJob } from "../../concurrency/queue/job.ts";
+import { Question } from "../question.tsx";
+import { MASK } from "../secrets.ts";
 import { ErrorBanner, ReadOnlyNote, useFocus, useQuery, useSession, useUnmounted } from "../session.tsx";
-import { dateAndTime, displayValue, formatCount, keyName, MASK, readableBytes } from "../text.ts";
+import { dateAndTime, displayValue, formatCount, keyName, readableBytes } from "../text.ts";
 import { keysOf, linkToJob, queueAt, REFRESH_MS, readJob, storedData } from "./read.ts";
 import { MEANINGS } from "./summary.tsx";
 
@@ -94,7 +96,7 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
             : typeof result === "string" && result}
       </p>
       {asked !== undefined && mayChange && (
-        <div class="banner" role="alert">
+        <Question cancel={() => setAsked(undefined)}>
           <p>The {asked.state} job will never run. You cannot undo this.</p>
           <button type="button" ref={cancel} onClick={() => setAsked(undefined)}>
             Cancel
@@ -102,7 +104,7 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
           <button type="button" class="danger" onClick={() => run(() => remove(asked))}>
             Remove this job
           </button>
-        </div>
+        </Question>
       )}
       {response === undefined ? (
         error === undefined && <p class="muted">Loading …</p>
@@ -120,7 +122,7 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
           {failedAt !== undefined && job.failedAt !== failedAt && result !== RETRIED && (
             <p class="muted">The failed job has left the list. This is the job that has its id now.</p>
           )}
-          <JobDetails address={address} job={job} />
+          <JobDetails job={job} />
           <ReadOnlyNote {...keys} />
         </>
       )}
@@ -128,15 +130,12 @@ export function JobPanel({ address, id, failedAt, hasFailedJobs, changes, change
   );
 }
 
-function JobDetails({ address, job }: { readonly address: string; readonly job: StoredJob }) {
+function JobDetails({ job }: { readonly job: StoredJob }) {
   const { isMasked } = useSession();
   const [reveals, setReveals] = useState(false);
   const { state, group, attempts, dueAt, failedAt } = job;
   const [data, error] = useMemo(
-    () => [
-      displayValue(...storedData(address, job), reveals),
-      displayValue(EMPTY, readableBytes(job.error ?? ""), reveals),
-    ],
+    () => [displayValue(EMPTY, storedData(job), reveals), displayValue(EMPTY, readableBytes(job.error ?? ""), reveals)],
     [job, reveals],
   );
   return (

@@ -85,7 +85,6 @@ export async function readJob(
   return await queue.get(id, { signal });
 }
 
-/** A job's data as the store has it, with a key that the same rules mask. */
-export function storedData(address: string, { id, data }: StoredJob): readonly [key: Uint8Array, value: Uint8Array] {
-  return [new QueueFormat(fromAddress(address)).dataKey(id), readableBytes(JSON.stringify(data) ?? "(not valid JSON)")];
-}
+/** A job's data as the store has it. */
+export const storedData = ({ data }: StoredJob): Uint8Array =>
+  readableBytes(JSON.stringify(data) ?? "(not valid JSON)");

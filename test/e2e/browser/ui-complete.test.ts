@@ -1,11 +1,9 @@
 /** No view of the web UI looks complete or current when it is not. Each store gets the same tests. */
-import { spawnSync } from "node:child_process";
 import type { Page } from "playwright-core";
 import { beforeAll, expect, onTestFinished, test } from "vitest";
 import { requireBrowser, sharedBrowser } from "../../support/browser.ts";
 import { built } from "../../support/build.ts";
-import { realEtcd } from "../../support/real-etcd.ts";
-import { describeEachStore, fill, SLOW_LINK, type Store } from "../../support/ui-stores.ts";
+import { describeEachStore, fill, lacksPastChanges, SLOW_LINK, type Store } from "../../support/ui-stores.ts";
 import { button } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
@@ -17,12 +15,6 @@ async function open({ ui }: Store, place: string, script = ""): Promise<Page> {
   await page.addInitScript(SLOW_LINK + script);
   await page.goto(`${ui}#/${place}`);
   return page;
-}
-
-/** An etcd before 3.5.13 cannot say where its past changes end. */
-function lacksPastChanges({ pid }: Store): boolean {
-  if (pid === undefined) return false;
-  return /etcd Version: 3\.5\.(\d|1[0-2])\b/.test(spawnSync(realEtcd()!, ["--version"], { encoding: "utf8" }).stdout);
 }
 
 describeEachStore((begin) => {

@@ -10,16 +10,19 @@ requireBrowser();
 beforeAll(() => void built());
 
 describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)", () => {
-  test("a long value is truncated with a notice", async () => {
+  test("a long value is truncated with a notice, and a secret in its rest is masked", async () => {
     const node = await openNode();
     await node.client().put("long", "x".repeat(70_000));
-    await node.client().put("blob", new Uint8Array(9_000));
+    await node.client().put("blob", `${"\0".repeat(8_989)}pwd=hunter2`);
     const page = await browser.page();
     const at = `${node.clientUrl!.replace("ws:", "http:")}/ui/#/keys/`;
     await page.goto(`${at}long`);
     await page.getByText("only the first 65,536 of 70,000 characters").waitFor();
     await page.goto(`${at}blob`);
     await page.getByText("only the first 4,096 of 9,000 bytes").waitFor();
+    await page.getByRole("button", { name: "Show all" }).click();
+    await page.getByRole("button", { name: "Show secrets" }).click();
+    await page.getByText("68 75 6e 74 65 72 32").waitFor();
   });
 
   test("after a browser translation, the web UI still shows new values and the next leader", async () => {

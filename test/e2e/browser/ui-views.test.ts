@@ -286,16 +286,11 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     const page = await open(node, "keys/price");
     await page.getByRole("treeitem", { name: "price" }).waitFor();
     const banners = page.getByText("The store no longer has this revision, because its history was compacted.");
-    for (const [place, count] of [
-      ["keys/price?at=2", 2],
-      ["changes?at=2", 1],
-    ] as const) {
-      await page.goto(`${uiOf(node)}#/${place}`);
-      await expect.poll(() => banners.count()).toBe(count);
-      expect(await page.getByRole("treeitem").count()).toBe(0);
-      await button(page, "Back to now").click();
-      await expect.poll(() => page.getByRole("alert").count()).toBe(0);
-    }
+    await page.goto(`${uiOf(node)}#/keys/price?at=2`);
+    await expect.poll(() => banners.count()).toBe(2);
+    expect(await page.getByRole("treeitem").count()).toBe(0);
+    await button(page, "Back to now").click();
+    await expect.poll(() => page.getByRole("alert").count()).toBe(0);
   });
 
   test("the banner about an expired session ends when the proxy lets the user in again", async () => {

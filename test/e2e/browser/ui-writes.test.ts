@@ -129,7 +129,7 @@ describeEachStore((begin) => {
     expect(await contentOf(store)).toEqual(["list/first 1", "list/second 1"]);
   });
 
-  test("a revision inside a deletion leads to its start, and the restore from there asks before a reload", async () => {
+  test("a revision inside a deletion offers the whole folder, and the restore asks before a reload", async () => {
     const store = await begin();
     await fillFolder(store);
     const before = await contentOf(store);
@@ -139,23 +139,37 @@ describeEachStore((begin) => {
     await page.getByText("1,100 keys deleted.").waitFor();
     await page.reload();
     await button(page, "Previous revision").click();
-    await button(page, "Find deleted keys").click();
-    await page.getByText("may lie inside a deletion. The folder had already lost 1,000 keys just before it.").waitFor();
-    await page.getByRole("button", { name: "Go back to revision" }).click();
-    await button(page, "Find deleted keys").click();
-    await button(page, "Restore 1,100 keys").waitFor();
-    expect(await page.getByText("inside a deletion").count()).toBe(0);
+    await page.getByText("The folder at revision").waitFor();
+    await page.getByText("It had 1,100 keys.").waitFor();
+    expect(await page.getByText("Before that").count()).toBe(0);
     await page.evaluate('holdAfter = "list/1500"');
-    await button(page, "Restore 1,100 keys").click();
+    await page.getByRole("button", { name: "just before its deletion" }).click();
     await page.getByText("500 keys restored …").waitFor();
     const asked = page.waitForEvent("dialog");
     await page.evaluate("setTimeout(() => location.reload())");
     expect((await asked).type()).toBe("beforeunload");
     await (await asked).dismiss();
-    await page.waitForFunction("holdAfter === undefined");
+    await expect.poll(() => page.evaluate("holdAfter")).toBeUndefined();
     await page.evaluate("release()");
     await page.getByText("1,100 keys restored.").waitFor();
     expect(await contentOf(store)).toEqual(before);
+  });
+
+  test("a revision inside the deletion of a folder that was never empty leads to its start", async () => {
+    const store = await begin();
+    await fillFolder(store);
+    const page = await beginDeletion(store);
+    await store.client.put("list/1000", "new");
+    await page.evaluate("release()");
+    await page.getByText("1,100 keys deleted.").waitFor();
+    await page.reload();
+    await button(page, "Previous revision").click();
+    await button(page, "Find deleted keys").click();
+    await page.getByRole("link", { name: "Go to the start of that deletion" }).click();
+    await page.getByText("The folder at revision 12").waitFor();
+    await button(page, "Find deleted keys").click();
+    await button(page, "Restore 1,099 keys").waitFor();
+    expect(await page.getByText("that deletion").count()).toBe(0);
   });
 
   test("Undo names a value at the size limit, and brings back the others", async () => {

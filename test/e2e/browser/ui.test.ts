@@ -931,6 +931,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     const { node, client } = await member();
     await client.put("shop/config/checkout", '{"enabled":true,"apiKey":"sk"}');
     await client.put("shop/config/checkout", '{"enabled":false,"apiKey":"sk"}');
+    for (const key of ["gone/a", "gone/b"]) await client.put(key, "");
+    for (const key of ["gone/a", "gone/b"]) await client.delete(key);
     await acquireLock(client, "jobs/nightly");
     const queue = new Queue(client, "queues/mail");
     await queue.add({ to: "ada@example.org" }, { id: "invoice-7", group: "ada" });
@@ -942,6 +944,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       for (const [part, sign] of [
         ["cluster", "The cluster is available."],
         ["keys/shop/config/checkout", "Show secrets"],
+        ["keys/gone/*", "Restore all 2 keys"],
         ["locks", "jobs/nightly"],
         ["changes", "jobs/nightly"],
         ["queues/queues/mail", "ada@example.org"],

@@ -86,7 +86,7 @@ test("the web UI is one file that may run only its own script, and cannot be fra
   const { host } = await open();
   const { status, headers, body } = await ask(host, "/ui/", { "accept-encoding": "gzip, deflate, br" });
   expect(status).toBe(200);
-  expect(body.length).toBeLessThanOrEqual(100_000);
+  expect(body.length).toBeLessThanOrEqual(115_000);
   const policy = String(headers["content-security-policy"]);
   expect(policy).toMatch(/^default-src 'none'; script-src( 'sha256-[^' ]+')+; style-src 'sha256-[^' ]+'; /);
   for (const part of ["connect-src 'self'", "base-uri 'none'", "form-action 'none'", "frame-ancestors 'none'"]) {

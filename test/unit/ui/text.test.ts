@@ -40,6 +40,18 @@ describe("a JSON value", () => {
     'status 400 for ada: {"token": "hunter2',
     "expected { user: 'ada', password: 'it\\'s hunter2' }",
     '{"to":"ada","authorization":"Bearer hunter2.a-b"}',
+    '{"to":"ada","Authorization":"Basic hunter2"}',
+    '{"to":"ada","pwd":"hunter2","pass":"hunter2","smtpPass":["hunter2"],"Cookie":"id=hunter2"}',
+    'export DB_PASSWORD="my hunter2"\nexport DB_USER=ada',
+    "DB_USER=ada DB_PASS='my hunter2' node main.js",
+    "Error: ada cannot log in with password: hunter2",
+    "Error: password: my,hunter2 for ada",
+    "ada sent Authorization: Basic hunter2",
+    "ada sent ['Basic hunter2hunter2']",
+    "TokenExpiredError: ada sent the token: hunter2",
+    "url=https://ada.example.org/?token=hunter2",
+    'ada sent "{\\"pwd\\":\\"hunter2\\"}"',
+    'ada sent {"password for the db" : "hunter2"}',
     JSON.stringify({ body: JSON.stringify({ to: "ada", apiKey: ["hunter2"] }) }),
   ])("masks the secret in %s, also within a string", (inner) => {
     for (const value of [inner, JSON.stringify(inner), JSON.stringify({ data: inner })]) {
@@ -49,15 +61,58 @@ describe("a JSON value", () => {
     }
   });
 
-  test.each(["x", " ", "\n", "a=", "://a:", '"', '"a":', '"a":"\\', "a: '", "a: '\\", "Bearer "])(
-    "renders a megabyte of %j quickly",
-    (part) => {
-      const value = encodeUtf8(part.repeat(1_000_000 / part.length));
-      const before = process.cpuUsage();
-      displayValue(encodeUtf8("a"), value);
-      expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
-    },
-  );
+  test.each([
+    "TokenExpiredError: jwt expired",
+    "InvalidCredentialsException: the account is locked",
+    "could not refresh the token: connection refused",
+    "connect ECONNREFUSED token-service:443\n    at verify (/app/token.js:12:5)",
+    "Basic authentication failed for passenger=ada, bypass=1, pass_rate=0.5",
+  ])("leaves %j readable, also within a string", (inner) => {
+    for (const value of [inner, JSON.stringify({ error: inner })])
+      expect(displayValue(encodeUtf8("a"), encodeUtf8(value)).isMasked).toBe(false);
+  });
+
+  test.each([
+    ["db/pass", true],
+    ["db/pwd", true],
+    ["secrets/data/db", true],
+    ["password-reset/ada", true],
+    ["queues/mail/password", true],
+    ["queues/password-reset/data/7", false],
+    ["authorization/rules", false],
+    ["compass", false],
+  ])("the name %s masks the whole value: %s", (key, isMasked) => {
+    expect(displayValue(encodeUtf8(key), encodeUtf8("1")).isMasked).toBe(isMasked);
+  });
+
+  test.each([
+    "pass: ",
+    "pass=",
+    "pass: ,",
+    "token: a ",
+    'pwd="',
+    "pwd=[",
+    "pwd=\\",
+    "\\",
+    "a ",
+    "Basic a",
+    "x",
+    " ",
+    "\n",
+    "a=",
+    "://a:",
+    '"',
+    '"a":',
+    '"a":"\\',
+    "a: '",
+    "a: '\\",
+    "Bearer ",
+  ])("renders a megabyte of %j quickly", (part) => {
+    const value = encodeUtf8(part.repeat(1_000_000 / part.length));
+    const before = process.cpuUsage();
+    displayValue(encodeUtf8("a"), value);
+    expect(process.cpuUsage(before).user).toBeLessThan(2_000_000);
+  });
 });
 
 test("a joiner is text only within an emoji", () => {
