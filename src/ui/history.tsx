@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import type { StoredKeyValue } from "../client/kv.ts";
 import { Difference } from "./diff.tsx";
 import { isLeased } from "./editor.tsx";
-import { type KeyDetails, withOlder } from "./key-history.ts";
+import { type KeyDetails, VERSIONS_PER_PAGE, withOlder } from "./key-history.ts";
 import { linkTo, useQueryParam } from "./location.ts";
 import { type RevisionSample, timeOf } from "./revision-times.ts";
 import { ErrorBanner, useSession, useUnmounted } from "./session.tsx";
@@ -57,7 +57,17 @@ export function History({ name, known, paged, page, past, first, samples, reveal
   const showOlder = async (): Promise<void> => {
     setReading(true);
     setError(undefined);
-    await withOlder(client, name, shown, { serializable: isStale, findsDeletions: true, signal }).then(page, setError);
+    const read = (from: KeyDetails, findsDeletions: boolean) =>
+      withOlder(client, name, from, { serializable: isStale, findsDeletions, signal });
+    try {
+      // The search for a deletion may be slow, or fail. So the versions since the key's creation come first.
+      const part = await read(shown, false);
+      page(part);
+      if (part.older === "unread" && part.history.length < history.length + VERSIONS_PER_PAGE)
+        page(await read(part, true));
+    } catch (reason) {
+      setError(reason as Error);
+    }
     setReading(false);
   };
   return (

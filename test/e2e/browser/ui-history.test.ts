@@ -68,15 +68,17 @@ describeEachStore(
       expect((await buffer(await (await download).createReadStream())).equals(binary)).toBe(true);
     });
 
-    test("Changes begins at the oldest change after a compaction, and lists all keys of a revision", async () => {
+    test("Changes begins at the oldest change after a compaction, and lists all keys of a revision", async ({
+      skip,
+    }) => {
       const store = await begin();
+      skip(lacksPastChanges(store), "needs etcd from 3.5.13 on");
       const { client } = store;
       await fill(store, "list/", 299);
       const { revision } = (await client.put("list/oldest", "")).header;
       await client.delete("list/", { prefix: true });
       await client.compact(revision);
       const page = await open(store, "changes?find=list/&at=2");
-      if (lacksPastChanges(store)) return page.getByText("use 3.5.13 or later").waitFor();
       await page.getByText(`from revision ${revision}, oldest first. Older changes were compacted.`).waitFor();
       await page.getByRole("row", { name: "created list/oldest" }).waitFor();
       await button(page, "Show 201 more keys").click();
