@@ -35,6 +35,15 @@ groups:
           summary: "a job of {{ $labels.queue }} is still retried six hours after its first failure"
           action: "`quorate queue list --state delayed` shows its error. Fix the cause, or let the function give up by `retryingMs`."
 
+      - alert: QuorateScheduleOverdue
+        # Only the processes that call `schedule` report this, so they must serve `client.metrics()`. The minimum,
+        # because the others still add the ticks if one of them is cut off.
+        expr: min by (job, queue, schedule) (quorate_client_schedule_overdue_seconds) > 900
+        labels: { severity: warning }
+        annotations:
+          summary: "the schedule {{ $labels.schedule }} of {{ $labels.queue }} has missed its ticks for {{ $value | humanizeDuration }}"
+          action: "`quorate queue list` shows whether its job fails or hangs. Otherwise the application's warnings say why no tick is added."
+
       - alert: QuorateJobsWithoutWorker
         # Without a worker, the new jobs of a group stay held, and those of a crashed worker stay running.
         expr: |

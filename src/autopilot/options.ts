@@ -1,5 +1,7 @@
 import { badConfig } from "../base/errors.ts";
 import { aboveZero, count, listOf, object, type Schema, schema, text } from "../base/validate.ts";
+import { ABORT_MS, GIVE_BACK_MS, GRACE_MS, JOB_WAIT_MS_MIN } from "../client/open-sessions.ts";
+import type { StopTimes } from "../client/router.ts";
 
 /** The options of the autopilot. All replicas should have the same ones, except for `zone`. */
 export interface AutopilotOptions {
@@ -48,10 +50,14 @@ export interface AutopilotOptions {
   /**
    * Milliseconds for a whole shutdown, from the first call of `handover()` or `close()`. The replica tries to give its vote
    * away, or to upload the sealed data if no replica can take over. With `backup`, the last quarter is reserved for that upload,
-   * and a late `close()` still gets a quarter for it. Requests and functions under locks have the first quarter to finish.
-   * Default 20,000.
+   * and a late `close()` still gets a quarter for it. Default 20,000.
    */
   readonly closeTimeoutMs?: number | undefined;
+  /**
+   * The milliseconds that requests and jobs get to finish at a stop. Then their signals abort, and they have two more seconds.
+   * Both must fit into three quarters of `closeTimeoutMs`. Default 5,000, or a quarter of `closeTimeoutMs` if that is more.
+   */
+  readonly graceMs?: number | undefined;
 }
 
 const addresses = listOf(text);
@@ -88,6 +94,7 @@ export const AUTOPILOT_OPTIONS: Schema<AutopilotOptions> = object<AutopilotOptio
   swapAfterMs: aboveZero,
   stabilizationMs: count,
   closeTimeoutMs: count,
+  graceMs: count,
 });
 
 export const AUTOPILOT_DEFAULTS = {
@@ -99,12 +106,22 @@ export const AUTOPILOT_DEFAULTS = {
   closeTimeoutMs: 20_000,
 } as const;
 
-/**
- * How long a replica waits for functions that run under locks, counted from the first `handover()` or `close()`. The
- * default leaves time for the seal within Docker's grace period of ten seconds.
- */
-export function jobWaitMsOf({ closeTimeoutMs = AUTOPILOT_DEFAULTS.closeTimeoutMs }: AutopilotOptions): number {
-  return closeTimeoutMs / 4;
+/** The last quarter of `closeTimeoutMs` is for the upload of the seal. */
+const WORK_SHARE = 0.75;
+
+/** The defaults leave time for the seal within Docker's grace period of ten seconds. Throws `BAD_CONFIG`. */
+export function stopTimesOf(options: AutopilotOptions): StopTimes {
+  const { closeTimeoutMs = AUTOPILOT_DEFAULTS.closeTimeoutMs, graceMs = Math.max(GRACE_MS, closeTimeoutMs / 4) } =
+    options;
+  const jobWaitMs = Math.min(graceMs + ABORT_MS, WORK_SHARE * closeTimeoutMs);
+  if (options.graceMs === undefined || jobWaitMs === graceMs + ABORT_MS) return { graceMs, jobWaitMs };
+  const least = Math.ceil((graceMs + ABORT_MS) / WORK_SHARE);
+  throw badConfig(`an autopilot.graceMs of ${graceMs} needs an autopilot.closeTimeoutMs of at least ${least}`);
+}
+
+/** How long a stopping replica puts off the seal for its jobs. A late `close()` extends the wait for them a little. */
+export function sealWaitMsOf(options: AutopilotOptions): number {
+  return stopTimesOf(options).jobWaitMs + JOB_WAIT_MS_MIN + GIVE_BACK_MS;
 }
 
 /**

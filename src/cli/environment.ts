@@ -3,9 +3,8 @@
  * have etcdctl's prefix `ETCDCTL_` instead. A variable of a flag that only etcd has is refused, unless ignoring it is harmless.
  */
 import type { Command } from "commander";
+import { constantCase, variablesOf } from "../embed/environment.ts";
 import { fail } from "./exit.ts";
-
-export const constantCase = (flag: string): string => flag.toUpperCase().replaceAll("-", "_");
 
 /** The first of these variables that is set, or else the one that the help names. */
 function firstSet(...names: readonly [string, ...string[]]): string {
@@ -19,9 +18,8 @@ export function envName(name: string): string {
 
 /** The variable of a command's own flag. Only `quorate server` stands in for etcd, so only it reads etcd's. */
 export function settingEnvName(command: Command, flag: string): string {
-  const name = flag === "dir" ? "DATA_DIR" : constantCase(flag);
-  const aliases = flag === "dir" ? ["QUORATE_DIR"] : [];
-  return firstSet(`QUORATE_${name}`, ...aliases, ...(command.name() === "server" ? [`ETCD_${name}`] : []));
+  const names = variablesOf(flag);
+  return firstSet(...names, ...(command.name() === "server" ? [names[0].replace("QUORATE", "ETCD")] : []));
 }
 
 /** The variable that an option got its value from. Undefined for a flag, or without a value. */

@@ -3,9 +3,10 @@
 import { resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
+import { constantCase } from "../embed/environment.ts";
 import type { ClientTls } from "../embed/tls.ts";
 import { quoted } from "../platform/node/own-command.ts";
-import { booleanOf, checkEtcdctlEnv, constantCase, envName } from "./environment.ts";
+import { booleanOf, checkEtcdctlEnv, envName } from "./environment.ts";
 import { fail } from "./exit.ts";
 import { commaList, parseDuration } from "./flags.ts";
 import { type Format, formatOf } from "./output/formats.ts";

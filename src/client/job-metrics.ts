@@ -15,8 +15,9 @@ export interface QueueMetrics extends Record<keyof typeof COUNTERS, number> {
   observeWait(ms: number): void;
 }
 
-export const queueLabel = (queue: string): string =>
-  `queue="${queue.replace(/[\\"]/g, "\\$&").replaceAll("\n", "\\n")}"`;
+export const labelOf = (name: string, value: string): string =>
+  `${name}="${value.replace(/[\\"]/g, "\\$&").replaceAll("\n", "\\n")}"`;
+export const queueLabel = (queue: string): string => labelOf("queue", queue);
 
 export class JobMetrics {
   readonly #queues = new Map<string, QueueMetrics>();

@@ -25,6 +25,8 @@ export class ClientCallMetrics {
 
   #shards: ShardMetrics | undefined;
   readonly jobs: JobMetrics = new JobMetrics();
+  /** The metrics of features that browsers lack. */
+  readonly sources: (() => string)[] = [];
 
   /** True after the first response. */
   hasResponses = false;
@@ -52,7 +54,8 @@ export class ClientCallMetrics {
       [...codes].map(([code, count]): Sample => [`request="${kind}",code="${code}"`, count]),
     );
     const failed = metric("counter", "quorate_client_errors_total", "failed requests, by error code", errors);
-    return [this.#seconds.text(), failed, this.#shardsText(), this.jobs.text()].filter(hasSeries).join("");
+    const features = [this.#shardsText(), this.jobs.text(), ...this.sources.map((text) => text())];
+    return [this.#seconds.text(), failed, ...features].filter(hasSeries).join("");
   }
 
   #shardsText(): string {

@@ -4,6 +4,7 @@
  * would wait a whole TTL for its own locks. But a session with a job is never revoked before that job is over. A job is
  * a function that runs under a lock, or a lock that the application holds until it releases it.
  */
+import { Cancellation } from "../base/abort.ts";
 import { StoreError } from "../base/errors.ts";
 import { LinkedList } from "../base/linked-list.ts";
 import type { Clock } from "../platform/clock.ts";
@@ -12,6 +13,12 @@ import type { Clock } from "../platform/clock.ts";
 export const JOB_WAIT_MS = 10_000;
 /** The shortest wait. A longer one is logged after this time. */
 export const JOB_WAIT_MS_MIN = 1_000;
+/** How long a stopping worker lets its jobs run before it aborts their signals. */
+export const GRACE_MS = 5_000;
+/** How long a stop still waits for a job after that abort. */
+export const ABORT_MS = 2_000;
+/** How long a worker then has to give its jobs back. */
+export const GIVE_BACK_MS = 1_000;
 /** A warning names at most this many locks. */
 const NAMES_MAX = 5;
 
@@ -34,11 +41,16 @@ export interface Job extends Endable {
   interrupt(): void;
   /** True once the function has returned. The release is then in flight, and has a timeout. */
   isReleasing(): boolean;
+  /** For a job that holds no lock. `close()` waits no longer, so the job warns, gives its work back, and removes itself. */
+  readonly abandon?: (() => void) | undefined;
 }
 
 export class OpenSessions {
   /** If true, no new session may open, and no job may start. */
   isClosing = false;
+  /** Aborts when the application begins to stop. Its workers, schedules and background tasks then end. A fatal error is no stop. */
+  readonly stopping: Cancellation = new Cancellation();
+  graceMs: number = GRACE_MS;
   /** The state that the locks of these sessions share (concurrency/locks/holder.ts). */
   readonly locks: { isOnEtcd: boolean; longPolls: number } = { isOnEtcd: false, longPolls: 0 };
   /** Called after `hasJobs` may have changed. */
@@ -51,6 +63,8 @@ export class OpenSessions {
   /** Set while `close` waits for jobs. */
   #jobsOver: PromiseWithResolvers<void> | undefined;
   #closing: Promise<unknown> | undefined;
+  /** The ends of the workers and the background tasks. */
+  readonly #tasks = new Set<Promise<void>>();
   readonly #cleanups = new Set<Promise<unknown>>();
 
   constructor(clock: Clock, warn: (message: string) => void = () => {}) {
@@ -80,6 +94,20 @@ export class OpenSessions {
       this.#jobsOver?.resolve();
       this.onJobs?.();
     };
+  }
+
+  /** Returns a function to call when the worker or the background task has ended. */
+  addTask(): () => void {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#tasks.add(promise);
+    void promise.then(() => this.#tasks.delete(promise));
+    return resolve;
+  }
+
+  /** Resolves when the workers and the background tasks have ended. */
+  stop(): Promise<unknown> {
+    this.stopping.abort(() => new StoreError("CANCELLED", { message: "quorate: the service is stopping" }));
+    return Promise.all(this.#tasks);
   }
 
   /** Runs `callback` when the client begins its next write. Returns a function that removes the callback. */
@@ -166,16 +194,26 @@ export class OpenSessions {
 
   /** The functions still run, so their leases are not revoked. They expire, as after a crash. */
   #abandonJobs(): void {
-    this.#warnOfJobs("close() has stopped waiting for a function, whose lock now expires after its TTL:");
-    for (const job of this.#runningJobs()) job.abort();
+    const [jobs, text] = [
+      this.#runningJobs(),
+      "close() has stopped waiting for a function, whose lock now expires after its TTL:",
+    ];
+    const locks = jobs.filter((job) => job.abandon === undefined);
+    this.#warnOfJobs(text, locks);
+    for (const job of locks) job.abort();
+    for (const job of jobs) job.abandon?.();
+    // In an outage, a worker cannot give its jobs back.
+    const timer = this.#clock.after(GIVE_BACK_MS, () => {
+      for (const job of this.#runningJobs()) job.abort();
+    });
+    void this.#jobsOver?.promise.then(() => timer.cancel());
   }
 
   #runningJobs(): readonly Job[] {
     return [...this.#jobs].filter((job) => !job.isReleasing());
   }
 
-  #warnOfJobs(text: string): void {
-    const jobs = this.#runningJobs();
+  #warnOfJobs(text: string, jobs: readonly Job[] = this.#runningJobs()): void {
     if (jobs.length === 0) return;
     const names = jobs.slice(0, NAMES_MAX).map((job) => job.describe());
     const more = jobs.length > NAMES_MAX ? `, and ${jobs.length - NAMES_MAX} more` : "";

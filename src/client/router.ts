@@ -17,7 +17,7 @@ import type { PeerDial, PeerDialOptions } from "../transport/peer/peer-client.ts
 import { ADMISSION, Client } from "./client.ts";
 import type { ClientObserver } from "./events.ts";
 import { NodeRoute, type RouteHost, type Routing } from "./node-route.ts";
-import { JOB_WAIT_MS } from "./open-sessions.ts";
+import { ABORT_MS, GRACE_MS, JOB_WAIT_MS } from "./open-sessions.ts";
 import { SnapshotStream } from "./snapshot.ts";
 import type { UnreadEvents } from "./unread-events.ts";
 import type { WaitingLocks } from "./waiting-locks.ts";
@@ -36,6 +36,14 @@ export interface RoutedMember {
   channel(identity?: Identity): RetirableChannel;
 }
 
+/** In milliseconds after the node's first `handover()` or `close()`. */
+export interface StopTimes {
+  /** The signals of jobs abort. */
+  readonly graceMs: number;
+  /** The wait for jobs and for functions under locks ends. */
+  readonly jobWaitMs: number;
+}
+
 export interface RouterOptions {
   readonly clock: Clock;
   readonly random: Random;
@@ -48,8 +56,8 @@ export interface RouterOptions {
   readonly listener?: ClientObserver | undefined;
   /** The value stored in the lock keys of the clients. */
   readonly holder?: string | undefined;
-  /** How long after the node's first `handover()` or `close()` the wait for functions under locks ends. */
-  readonly jobWaitMs?: number | undefined;
+  /** With the autopilot, whose seal must follow in time. */
+  readonly stopTimes?: StopTimes | undefined;
   /** True if the data ends with the node, and no other process can reach it. No second holder can then follow its `close()`. */
   readonly isPrivate?: boolean | undefined;
   /** Without them, each client has only its fixed limits. */
@@ -79,7 +87,7 @@ export interface Voters {
 
 const CONFIRM_TIMEOUT_MS = 5_000;
 const CONFIRM_BACKOFF_MS = 100;
-/** So many open clients usually mean that a request handler creates one for each request. */
+/** This many open clients usually mean that a request handler creates one for each request. */
 const MANY_CLIENTS = 100;
 
 export class Router {
@@ -93,11 +101,16 @@ export class Router {
   #confirmation: { isDone: boolean } | undefined;
   /** Set from the node's first `handover()` or `close()`. */
   #exit: { readonly since: number; readonly onJobs: (hasJobs: boolean) => void; hasJobs: boolean } | undefined;
+  #graceMs: number;
+  #isStopping = false;
+  /** Set if the stop ends the process: when the wait for jobs ends. */
+  #drainDeadline: number | undefined;
   #isClosing = false;
   #hasWarnedOfClients = false;
 
   constructor(options: RouterOptions) {
     this.#options = options;
+    this.#graceMs = options.stopTimes?.graceMs ?? GRACE_MS;
     const { clock, random, listener, outlivesMember } = options;
     this.#host = {
       clock,
@@ -135,6 +148,8 @@ export class Router {
       jobWaitMs: () => this.#jobWaitMs(),
     });
     client.host.sessions.onJobs = () => this.#reportJobs();
+    client.host.sessions.graceMs = this.#graceMs;
+    if (this.#isStopping) void client.host.sessions.stop();
     this.#clients.set(client, route);
     if (this.#clients.size === MANY_CLIENTS && !this.#hasWarnedOfClients) {
       this.#hasWarnedOfClients = true;
@@ -207,17 +222,41 @@ export class Router {
     this.#reportJobs();
   }
 
+  get clock(): Clock {
+    return this.#options.clock;
+  }
+
+  setGrace(graceMs: number = this.#graceMs): number {
+    for (const { host } of this.#clients.keys()) host.sessions.graceMs = graceMs;
+    return (this.#graceMs = graceMs);
+  }
+
+  /** Stops the workers, schedules and background tasks of all clients. Resolves when they have ended. */
+  stopTasks(): Promise<unknown> {
+    this.#isStopping = true;
+    return Promise.all([...this.#clients.keys()].map(({ host }) => host.sessions.stop()));
+  }
+
+  /** Keeps the cluster serving until `revokeSessions`, as a function under a lock does. */
+  beginDrain(): void {
+    this.#drainDeadline = this.clock.now() + this.#graceMs + ABORT_MS;
+    this.#reportJobs();
+  }
+
   #reportJobs(): void {
     const exit = this.#exit;
     if (exit === undefined) return;
-    const hasJobs = [...this.#clients.keys()].some(({ host }) => host.sessions.hasJobs);
+    const isDraining = this.#drainDeadline !== undefined && !this.#isClosing;
+    const hasJobs = isDraining || [...this.#clients.keys()].some(({ host }) => host.sessions.hasJobs);
     if (hasJobs === exit.hasJobs) return;
     exit.hasJobs = hasJobs;
     exit.onJobs(hasJobs);
   }
 
   #jobWaitMs(): number {
-    const { clock, jobWaitMs = JOB_WAIT_MS } = this.#options;
+    const { clock, stopTimes } = this.#options;
+    if (stopTimes === undefined && this.#drainDeadline !== undefined) return this.#drainDeadline - clock.now();
+    const jobWaitMs = stopTimes?.jobWaitMs ?? JOB_WAIT_MS;
     return this.#exit === undefined ? jobWaitMs : this.#exit.since + jobWaitMs - clock.now();
   }
 
@@ -227,6 +266,7 @@ export class Router {
    */
   revokeSessions(): Promise<unknown> | undefined {
     this.#isClosing = true;
+    this.#reportJobs();
     const options = { revokes: true, waitMs: this.#options.isPrivate === true ? 0 : this.#jobWaitMs() };
     const revoking = [...this.#clients.keys()].flatMap(({ host }) => host.sessions.close(options) ?? []);
     return revoking.length === 0 ? undefined : Promise.all(revoking);

@@ -169,7 +169,7 @@ export class Session implements AsyncDisposable {
    *
    * @internal
    */
-  startJob({ describe, interrupt }: Pick<Job, "describe" | "interrupt">): boolean {
+  startJob({ describe, interrupt, abandon }: Pick<Job, "describe" | "interrupt" | "abandon">): boolean {
     const { sessions } = this.client.host;
     if (sessions.isClosing) return false;
     if (this.ended.aborted || this.#hasJob) return true;
@@ -178,6 +178,7 @@ export class Session implements AsyncDisposable {
     this.#unregister = sessions.addJob({
       describe,
       interrupt,
+      abandon,
       isReleasing: () => this.#closing !== undefined,
       abort: (cause) => this.#abort(cause),
       discard: () => void this[Symbol.asyncDispose](),

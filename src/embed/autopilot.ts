@@ -1,6 +1,6 @@
 /** Assembles a replica with the autopilot on Node.js. */
 
-import { type AutopilotOptions, addressesIn, jobWaitMsOf } from "../autopilot/options.ts";
+import { type AutopilotOptions, addressesIn, sealWaitMsOf } from "../autopilot/options.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import { Lifecycle } from "../replica/lifecycle.ts";
 import { type Stage, throughStages } from "../replica/local-replica.ts";
@@ -27,7 +27,7 @@ export async function openReplica(
   const { log, signal } = hooks;
   const { dir, name } = options;
   const open = (signal: AbortSignal | undefined) => startReplica(options, autopilot, { ...hooks, signal });
-  const jobWaitMs = jobWaitMsOf(autopilot);
+  const jobWaitMs = sealWaitMsOf(autopilot);
   return throughStages(
     await (dir === undefined ? open(signal) : openOrWait({ dir, name, log, signal, jobWaitMs, open })),
   );

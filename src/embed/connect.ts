@@ -2,12 +2,14 @@
  * `connect` creates a client over sockets. It uses WebSockets for quorate, and gRPC for a real etcd (connect-etcd.ts).
  */
 
+import { onceAborted } from "../base/abort.ts";
 import { badConfig, StoreError } from "../base/errors.ts";
 import { check, object, oneOf, type Schema } from "../base/validate.ts";
 import { endpointUrl } from "../client/addresses.ts";
 import { type Client, openClient } from "../client/client.ts";
 import { CONNECTION, type ConnectionOptions, channelOptions, endpointsOf } from "../client/connection.ts";
 import type { Dial } from "../client/endpoints.ts";
+import { ABORT_MS } from "../client/open-sessions.ts";
 import { simulation } from "../client/simulated.ts";
 import { SnapshotStream } from "../client/snapshot.ts";
 import { TtlWrites } from "../client/ttl-writes.ts";
@@ -25,6 +27,7 @@ import { isNotHttp1 } from "../transport/node/dial.ts";
 import type { Tls } from "../transport/node/tls.ts";
 import { WebSocketNetwork } from "../transport/node/websocket.ts";
 import { processBudgets } from "./budgets.ts";
+import { type ExitOptions, exitOnSignals } from "./exit-on-signals.ts";
 import { CLIENT_TLS, type ClientTls, openClientTls } from "./tls.ts";
 
 /** Options of `connect()`. */
@@ -37,6 +40,15 @@ export interface ConnectOptions extends ConnectionOptions {
    * serve too.
    */
   readonly protocol?: "quorate" | "etcd" | undefined;
+}
+
+/** The result of `connect()` in Node.js. */
+export interface ConnectedClient extends Client {
+  /**
+   * Like `Node.exitOnSignals`, for a process without a member. At SIGINT, SIGTERM or SIGUSR2, it stops the workers, schedules and
+   * background tasks, waits for them and for `drain`, calls `close()` and `cleanUp`, and exits.
+   */
+  exitOnSignals(options?: ExitOptions): void;
 }
 
 const OPTIONS: Schema<ConnectOptions> = object({
@@ -53,10 +65,10 @@ const OPTIONS: Schema<ConnectOptions> = object({
  * await using client = await connect({ endpoints: ["127.0.0.1:7400", "127.0.0.1:7402", "127.0.0.1:7404"] });
  * console.log((await client.members.list()).members.length);
  */
-export async function connect(given: ConnectOptions = {}): Promise<Client> {
+export async function connect(given: ConnectOptions = {}): Promise<ConnectedClient> {
   check(OPTIONS, given, "", "BAD_CONFIG");
   const simulated = simulation.connector?.();
-  if (simulated !== undefined) return simulated(given);
+  if (simulated !== undefined) return withExit(await simulated(given));
   const options = { ...given, endpoints: given.endpoints ?? (process.env.QUORATE_ENDPOINTS || undefined) };
   useNodeBytes();
   // During a backoff a call has no socket, so the clock's timers must keep the process alive.
@@ -74,11 +86,32 @@ export async function connect(given: ConnectOptions = {}): Promise<Client> {
   if (speaksEtcd) await checkForEtcd(endpoints, options);
   const listener = options.log === undefined ? diagnosticsAndWarning : diagnostics;
   const world = { clock, random, holder: processName(), listener, limits: processLimits(), SnapshotStream, TtlWrites };
-  return openClient(options, {
-    ...world,
-    ...processBudgets(),
-    dial: dialler(options, clock, tls, speaksEtcd),
-  });
+  const dial = dialler(options, clock, tls, speaksEtcd);
+  return withExit(await openClient(options, { ...world, ...processBudgets(), dial }));
+}
+
+/** The class has no such method, because browsers share it. */
+function withExit(client: Client): ConnectedClient {
+  const { clock, sessions } = client.host;
+  let deadline = Infinity;
+  const setGrace = (graceMs: number = sessions.graceMs): number => (sessions.graceMs = graceMs);
+  const stop = (): Promise<unknown> => {
+    deadline = clock.now() + sessions.graceMs + ABORT_MS;
+    return sessions.stop();
+  };
+  const close = async (): Promise<void> => {
+    await sessions.close({ revokes: false, waitMs: deadline - clock.now() });
+    await client.close();
+  };
+  const value = (options: ExitOptions = {}): void => {
+    const closed = new Promise<undefined>((resolve) => onceAborted(client.host.closed, () => resolve(undefined)));
+    exitOnSignals({ clock, closed, setGrace, stop, close }, options);
+  };
+  return Object.defineProperty(client, "exitOnSignals", {
+    value,
+    writable: true,
+    configurable: true,
+  }) as ConnectedClient;
 }
 
 async function checkForEtcd(endpoints: readonly string[], options: ConnectOptions): Promise<void> {

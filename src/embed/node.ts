@@ -37,6 +37,8 @@ import {
 import { explainStop } from "../replica/recovery/interruptions.ts";
 import { simulatedNodes } from "../replica/simulated.ts";
 import { type NodeStatus, RECOVER_OPTIONS, type RecoverOptions, type Recovery, type Role } from "../replica/status.ts";
+import { withEnvironment } from "./environment.ts";
+import { type ExitOptions, exitOnSignals } from "./exit-on-signals.ts";
 import { fixedReplica } from "./fixed-replica.ts";
 import { checkAddresses, copyOptions, NODE_OPTIONS, type NodeOptions, usesAutopilot } from "./options.ts";
 import { resolvedOptions } from "./resolved-options.ts";
@@ -145,6 +147,7 @@ export class Node implements AsyncDisposable {
   static async open(options: NodeOptions = {}): Promise<Node> {
     try {
       check(NODE_OPTIONS, options, "", "BAD_CONFIG");
+      if (options.env !== undefined) return await Node.open(withEnvironment(copyOptions(options)));
       const hasAutopilot = usesAutopilot(options);
       const isImplied = hasAutopilot && options.autopilot === undefined;
       const simulated = simulatedNodes.open?.({ ...options, hasAutopilot }, fixedReplica);
@@ -377,20 +380,47 @@ export class Node implements AsyncDisposable {
   }
 
   /**
-   * Gives this replica's vote away, while its clients keep working. Call it at SIGTERM, beside the draining of your own
-   * requests, and call `close()` afterwards. The replica then takes no vote from a replica that stays. Safe to call twice.
+   * Lets this node end the process. At SIGINT, SIGTERM or SIGUSR2, it calls `handover()`, waits for `drain`, the workers and the
+   * background tasks, calls `close()` and `cleanUp`, and exits: with 0, or with 1 after an error. After a fatal error of the store,
+   * it prints the error, runs `cleanUp`, and exits. A second Ctrl-C exits at once.
+   *
+   * If you close the node yourself, the listeners are removed, and the process goes on. Throws `BAD_CONFIG` at a second call.
+   *
+   * @example
+   * node.exitOnSignals({ drain: server, cleanUp: () => pool.end() });
+   */
+  exitOnSignals(options: ExitOptions = {}): void {
+    const router = this.#router;
+    const setGrace = (graceMs: number | undefined): number => {
+      if (graceMs !== undefined && this.#hasAutopilot)
+        throw badConfig("with the autopilot, pass graceMs to Node.open, as autopilot.graceMs");
+      return router.setGrace(graceMs);
+    };
+    const stop = (): Promise<unknown> => {
+      router.beginDrain();
+      void this.handover();
+      return router.stopTasks();
+    };
+    exitOnSignals({ clock: router.clock, closed: this.closed, setGrace, stop, close: () => this.close() }, options);
+  }
+
+  /**
+   * Begins the stop: it ends the workers, schedules and background tasks, and gives this replica's vote away. Other calls of its
+   * clients keep working. If you handle SIGTERM yourself, call this beside the draining of your requests, and call `close()`
+   * afterwards. The replica then takes no vote from a replica that stays. Safe to call twice.
    *
    * A standby takes over. If there are too few, and the exits would take the quorum, the replicas that stay become the
    * only voters. Otherwise, without a successor, the replica keeps its vote and its data. Resolves when the cluster does
    * not need this replica any more, and after `closeTimeoutMs` at the latest. `close()` shares that time.
-   * If all replicas stop and have a `backup`, the clients work only for about 5 more seconds (a quarter of `closeTimeoutMs`).
+   * If all replicas stop and have a `backup`, the clients work for about 5 more seconds, or up to 9 while jobs run.
    * Then the last writes are uploaded, and calls fail with `UNAVAILABLE`.
-   * Without the autopilot, it does nothing and resolves at once, so the same shutdown code works in tests.
+   * Without the autopilot, there is no vote to give away, and it resolves at once. So the same shutdown code works in tests.
    */
   handover(): Promise<void>;
   async handover(ignored?: unknown): Promise<void> {
     warnOfIgnoredOptions("node.handover", ignored, warnOnce);
     if (this.#hasAutopilot) await handOver(this.#router, this.#replica);
+    else void this.#router.stopTasks();
   }
 
   /**
@@ -402,10 +432,9 @@ export class Node implements AsyncDisposable {
    * opened with a `lease`, and keys with a `ttl` are not revoked.
    *
    * A function that runs in `withLock`, `withLeadership`, `withSemaphore`, `withReadLock` or `initializeOnce` keeps its lock, and
-   * can still write. So does a handle or a `Mutex`. This waits for the release up to 10 seconds.
-   * With the autopilot, it waits until 5 seconds (a quarter of
-   * `closeTimeoutMs`) after the first `handover()` or `close()`, but for at least one second.
-   * Then the lock expires after its TTL. A node in memory without a port waits only one second.
+   * can still write. So does a handle or a `Mutex`. This waits up to 10 seconds for their release, and for jobs and background tasks.
+   * With the autopilot, it waits until 7 seconds (`graceMs` and two more) after the first `handover()` or `close()`, but for at
+   * least one second. Then a lock expires after its TTL, and a job goes back to its queue. A node in memory without a port waits only one second.
    *
    * With the autopilot, it includes `handover()`. With `leave`, a voter gives up its vote even without a successor, if
    * the other voters have a quorum: use this to shrink a cluster with fixed `peers`. If all replicas close, and have

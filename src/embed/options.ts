@@ -2,6 +2,7 @@ import { AUTOPILOT_OPTIONS, type AutopilotOptions } from "../autopilot/options.t
 import { backupNeedsAutopilot } from "../backup/options.ts";
 import { badConfig, bareMessageOf } from "../base/errors.ts";
 import {
+  confidential,
   flag,
   isObject,
   object,
@@ -97,6 +98,12 @@ export interface NodeOptions extends Omit<ServerOptions, "name" | "bootstrap"> {
    * if a backup fails, if a quota is near or exceeded, and if the member stops with a fatal error.
    */
   readonly log?: Logger | undefined;
+  /**
+   * Pass `process.env` to let variables of `quorate server` override these options: `QUORATE_DATA_DIR`, `QUORATE_NAME`,
+   * `QUORATE_SECRET`, `QUORATE_INITIAL_CLUSTER_TOKEN`, the four addresses, `QUORATE_DISCOVERY`, `QUORATE_ZONE` and
+   * `QUORATE_BACKUP_URL`. Its other variables are refused, or cause a warning. Default: none of them is read.
+   */
+  readonly env?: Readonly<Record<string, string | undefined>> | undefined;
   /** Cancels `Node.open()` with `CANCELLED`, and releases all resources. It has no effect once the node is open. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -138,6 +145,7 @@ export const NODE_OPTIONS: Schema<NodeOptions> = object<Omit<NodeOptions, TestOp
   jwtIssuer: claim,
   reroute: recordOf(text),
   thread: flag,
+  env: confidential("an object such as process.env", isObject),
   log: withMethods<Logger>("a logger", "debug", "info", "warn", "error"),
   signal: signalShape,
 });
@@ -176,7 +184,7 @@ export function copyOptions<T>(value: T): T {
   const entries: [string, unknown][] = [];
   for (const name in value) {
     if (!Object.hasOwn(value, name) && name in Object.prototype) continue;
-    entries.push([name, ["log", "signal", "target"].includes(name) ? value[name] : copyOptions(value[name])]);
+    entries.push([name, ["log", "signal", "target", "env"].includes(name) ? value[name] : copyOptions(value[name])]);
   }
   return Object.fromEntries(entries) as T;
 }

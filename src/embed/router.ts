@@ -1,5 +1,5 @@
 /** Assembles the router of a node's clients on Node.js. */
-import { type AutopilotOptions, jobWaitMsOf } from "../autopilot/options.ts";
+import { type AutopilotOptions, stopTimesOf } from "../autopilot/options.ts";
 import { Router } from "../client/router.ts";
 import { type Logger, silent } from "../platform/log.ts";
 import { useNodeBytes } from "../platform/node/bytes.ts";
@@ -40,7 +40,7 @@ export async function openRouter(
     outlivesMember: autopilot !== undefined,
     listener: embeddedDiagnostics(log),
     holder: processName(),
-    jobWaitMs: autopilot && jobWaitMsOf(autopilot),
+    stopTimes: autopilot && stopTimesOf(autopilot),
     isPrivate: (dir ?? backup ?? listenClientUrl ?? listenPeerUrl ?? peers) === undefined,
     limits: processLimits(),
     ...processBudgets(),

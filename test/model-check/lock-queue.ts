@@ -485,6 +485,7 @@ class LiveProgram implements Live<ToProgram, View> {
           warn: () => {},
           warnOnce: () => {},
           shardMetrics: () => ({ held: 0, failedRuns: 0 }),
+          addMetrics() {},
           queueMetrics: (queue) => new JobMetrics().of(queue),
         },
         request,

@@ -225,6 +225,7 @@ class LiveClient implements Live<ToClient, ClientState> {
           warn: () => {},
           warnOnce: () => {},
           shardMetrics: () => ({ held: 0, failedRuns: 0 }),
+          addMetrics() {},
           queueMetrics: (queue) => new JobMetrics().of(queue),
         },
         request: this.#request,

@@ -180,6 +180,8 @@ const ALLOWED: readonly { readonly file: string; readonly what: string; readonly
     what: "setImmediate",
     because: "the simulator drains microtasks through one real setImmediate per event",
   },
+  { file: "src/concurrency/queue/schedule/cron.ts", what: "Date", because: "it only wraps a time that it was given" },
+  { file: "src/concurrency/queue/schedule/schedule.ts", what: "Date", because: "it is only the type of a tick" },
   { file: "src/platform/sha256.ts", what: "a node: module", because: "a hash is the same in every replay" },
 ];
 

@@ -1,6 +1,6 @@
 /** Replicas with the autopilot in a simulated world. Each is what `Node.open({ autopilot })` starts. */
 
-import { type AutopilotSettings, jobWaitMsOf } from "../../src/autopilot/options.ts";
+import { type AutopilotSettings, stopTimesOf } from "../../src/autopilot/options.ts";
 import { positionOf } from "../../src/backup/names.ts";
 import { onceAborted } from "../../src/base/abort.ts";
 import { messageOf, StoreError } from "../../src/base/errors.ts";
@@ -103,7 +103,7 @@ export class SimulatedReplicas {
       dial,
       outlivesMember: true,
       holder: host,
-      jobWaitMs: jobWaitMsOf(own.autopilot ?? {}),
+      stopTimes: stopTimesOf(own.autopilot ?? {}),
     });
     followReplica(router, autopilot);
     const replica = { autopilot, router, client: router.client() };

@@ -92,6 +92,34 @@ export function registerQueue(program: QuorateCommand): void {
         printLine(globals, { removed }, `removed: ${removed}`);
       });
     });
+
+  subcommand("schedules", "show the last tick of each schedule")
+    .examples("$ quorate queue schedules queues/mail")
+    .run((globals, name: string) =>
+      withQueue(globals, name, async ({ host }, call) => {
+        const { storedSchedules } = await import("../../concurrency/queue/inspect/schedules.ts");
+        for (const schedule of await storedSchedules(host, call)) {
+          const last = schedule.lastTickAt === undefined ? "none yet" : timeText(schedule.lastTickAt);
+          printLine(
+            globals,
+            schedule,
+            `${jsonText(schedule.name)}\n  cron: ${jsonText(schedule.cron)}\n  last tick: ${last}`,
+          );
+        }
+      }),
+    );
+
+  subcommand("unschedule", "forget the last tick of a schedule. A process that still calls it begins anew")
+    .argument("<schedule>", "the name of the schedule")
+    .examples("$ quorate queue unschedule queues/mail digest")
+    .run((globals, name: string, schedule: string) =>
+      withQueue(globals, name, async ({ host }, call) => {
+        const { removeSchedule } = await import("../../concurrency/queue/inspect/schedules.ts");
+        if (!(await removeSchedule(host, schedule, call)))
+          fail("error", `no schedule has the name ${jsonText(schedule)}`);
+        printLine(globals, { name: schedule, removed: true }, `removed ${jsonText(schedule)}`);
+      }),
+    );
 }
 
 function list(globals: Globals, name: string, { state, group, limit = Infinity }: ListOptions): Promise<void> {
@@ -167,6 +195,8 @@ function jsonText(value: unknown): string {
   return escapeControls(JSON.stringify(value));
 }
 
+const timeText = (time: number): string => new Date(time).toJSON() ?? String(time);
+
 function printLine({ format }: Globals, json: object, text: string): void {
   process.stdout.write(`${format === "json" ? jsonText(json) : text}\n`);
 }
@@ -175,7 +205,6 @@ function printJob(globals: Globals, job: StoredJob): void {
   const { id, state, group, priority, dueAt, failedAt, attempts, error, data } = job;
   const line = <T>(name: string, value: T | undefined, text: (value: T) => string): readonly string[] =>
     value === undefined ? [] : [`  ${name}: ${text(value)}`];
-  const timeText = (time: number): string => new Date(time).toJSON() ?? String(time);
   const lines = [
     jsonText(id),
     ...line("state", state, String),

@@ -3,6 +3,7 @@
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { AutopilotOptions } from "../../autopilot/options.ts";
 import { endpointUrl } from "../../client/addresses.ts";
+import { isDnsName } from "../../embed/environment.ts";
 import type { NodeOptions } from "../../embed/options.ts";
 import { addSettings, settingsOf } from "../cluster/settings.ts";
 import type { QuorateCommand } from "../command.ts";
@@ -43,8 +44,7 @@ const AUTOPILOT_FLAGS = {
   swapAfter: "swap-after",
 } as const;
 
-const parseDiscovery = (text: string): AutopilotOptions["discovery"] =>
-  /^(dns|srv):/.test(text) ? text : commaList(text);
+const parseDiscovery = (text: string): AutopilotOptions["discovery"] => (isDnsName(text) ? text : commaList(text));
 
 function autopilotOf(command: Command): AutopilotOptions | undefined {
   const options: Record<string, unknown> = command.opts();

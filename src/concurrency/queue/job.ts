@@ -69,7 +69,7 @@ export interface Job<T = unknown> {
    */
   readonly retryingMs: number;
   /**
-   * Aborts at the timeout, if the worker has lost its session, and five seconds after the worker was told to stop. If the
+   * Aborts at the timeout, if the worker has lost its session, and five seconds (the *grace*) after the worker began to stop. If the
    * function has read this field, a return after the abort does not finish the job, because it may have returned early.
    * It is not enumerable, so a logger does not read it, and `{ ...job }` lacks it.
    */
@@ -119,7 +119,7 @@ export interface WorkOptions {
   readonly onFailed?: OnFailed | undefined;
   /** Removes the jobs that failed more than this many milliseconds ago. Give all workers the same value. Default: they stay. */
   readonly keepFailedMs?: number | undefined;
-  /** Stops the worker. It claims no more jobs, and aborts the signals of the running ones after five seconds. */
+  /** Stops only this worker. It claims no more jobs, and aborts the signals of the running ones after the grace. */
   readonly signal?: AbortSignal | undefined;
 }
 

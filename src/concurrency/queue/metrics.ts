@@ -1,5 +1,4 @@
 /** The Prometheus metrics of what queues hold. A worker's own metrics cannot show that no worker runs. */
-import { concatBytes, decodeUtf8 } from "../../base/bytes.ts";
 import { hasSeries, metric, type Sample } from "../../base/exposition.ts";
 import { check, listOf, text } from "../../base/validate.ts";
 import { queueLabel } from "../../client/job-metrics.ts";
@@ -42,11 +41,9 @@ export async function queueMetrics(
   check(listOf(text), names, "names");
   check(CALL_OPTIONS, options);
   const call = { signal: options.signal, timeoutMs: options.timeoutMs ?? TIMEOUT_MS };
+  const hosts = [...new Set(names)].map((name) => queueHost(client, queueName(name)));
   const queues = await Promise.all(
-    [...new Set(names)].map(queueName).map(async (name) => ({
-      label: queueLabel(decodeUtf8(concatBytes([client.host.prefix, name]))),
-      samples: await samplesOf(queueHost(client, name), call),
-    })),
+    hosts.map(async (host) => ({ label: queueLabel(host.wholeName), samples: await samplesOf(host, call) })),
   );
   const gauges = Object.entries(GAUGES).map(([gauge, help]) => {
     const all = queues.flatMap(({ label, samples }) =>

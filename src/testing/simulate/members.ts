@@ -3,7 +3,7 @@
 import type { AutopilotSettings } from "../../autopilot/options.ts";
 import { messageOf } from "../../base/errors.ts";
 import type { Client } from "../../client/client.ts";
-import { Router } from "../../client/router.ts";
+import { Router, type StopTimes } from "../../client/router.ts";
 import { Lifecycle } from "../../replica/lifecycle.ts";
 import { followReplica, type LocalReplica } from "../../replica/local-replica.ts";
 import type { FixedReplica, SimulatedNode } from "../../replica/simulated.ts";
@@ -37,13 +37,13 @@ type OnOpen = (name: string, embedded: Embedded) => void;
 const SERVER = { heartbeatIntervalMs: 200 };
 const READY_MS = 60_000;
 
-const routerOf = ({ name }: Process, { booted, member }: Embedded, jobWaitMs?: number): Router =>
+const routerOf = ({ name }: Process, { booted, member }: Embedded, stopTimes?: StopTimes): Router =>
   new Router({
     ...booted,
     dial: peerClientDialer({ ...booted, secret: undefined }),
     outlivesMember: member instanceof Lifecycle,
     holder: name,
-    jobWaitMs,
+    stopTimes,
   });
 
 /** What `node.client()` returns. */
@@ -63,13 +63,13 @@ export function embeddedNode(
   process: Process,
   embedded: Embedded,
   fixed: FixedReplica,
-  jobWaitMs: number | undefined,
+  stopTimes: StopTimes | undefined,
 ): SimulatedNode {
   const { member } = embedded;
   const inner = member instanceof Lifecycle ? member : fixed(member);
   const closed = Promise.withResolvers<undefined>();
   const release = process.keepAlive();
-  const router = routerOf(process, embedded, jobWaitMs);
+  const router = routerOf(process, embedded, stopTimes);
   const client = router.client.bind(router);
   router.client = (options) => process.attach(client(options));
   const replica: LocalReplica = {

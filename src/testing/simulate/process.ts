@@ -249,9 +249,9 @@ export class Process implements SandboxHost {
     return this.owner.allows(this, what);
   }
 
-  onTimer(ms: number, isCleared: () => boolean): void {
+  onTimer(ms: number, isCleared: () => boolean, placeOf: () => string | undefined = callSite): void {
     const { journal, longTimerMs } = this.owner;
-    const place = ms < longTimerMs ? undefined : callSite();
+    const place = ms < longTimerMs ? undefined : placeOf();
     if (place === undefined) return;
     const site = `${this.identity.group} at ${place}`;
     journal.timers.push({ site, ms, dueAtMs: journal.now() + ms, dueAtWall: this.#clock.wallNow() + ms, isCleared });
@@ -346,6 +346,12 @@ export class Process implements SandboxHost {
     this.#pending.add(() => !client.host.sessions.isEmpty);
     Object.assign(client.host, {
       onAcquired: (lock: AcquiredLock) => this.#acquired(lock),
+      onWaitForTick: (schedule: string, ms: number) =>
+        this.onTimer(
+          ms,
+          () => false,
+          () => schedule,
+        ),
       onShardError: (shard: string, error: unknown) =>
         this.isStopped || this.owner.onTaskError(this, `the shard ${JSON.stringify(shard)}`, error),
       onJobError: (job: string, error: unknown) => this.isStopped || this.owner.onTaskError(this, job, error),

@@ -1,6 +1,6 @@
 /** One run of a scenario: one seed, and one fault schedule. */
 
-import { jobWaitMsOf } from "../../autopilot/options.ts";
+import { stopTimesOf } from "../../autopilot/options.ts";
 import { fromByteString } from "../../base/bytes.ts";
 import { badConfig, isError, messageOf } from "../../base/errors.ts";
 import { revision as toRevision } from "../../base/ids.ts";
@@ -412,7 +412,7 @@ export class Run implements ProcessOwner, HttpOwner {
     const embedded = this.#embedded.get(name);
     if (embedded !== undefined) {
       if (options.hasAutopilot === (this.declared.autopilot !== undefined))
-        return embeddedNode(process, embedded, fixed, options.hasAutopilot ? jobWaitMsOf(settings) : undefined);
+        return embeddedNode(process, embedded, fixed, options.hasAutopilot ? stopTimesOf(settings) : undefined);
       throw badConfig(`the option \`member\` of ${name} and its call of Node.open() must agree about the autopilot`);
     }
     const { voters, standbys, swapAfterMs, stabilizationMs } = settings;

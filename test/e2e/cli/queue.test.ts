@@ -1,6 +1,6 @@
 /** `quorate queue`. */
 import { expect, test } from "vitest";
-import { JobError, type NodeOptions, Queue, StoreError } from "../../../src/index.ts";
+import { JobError, type NodeOptions, Queue, StoreError, schedule } from "../../../src/index.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { quorate } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
@@ -113,6 +113,20 @@ test("a name may end with a slash, as in `quorate tree`, and a queue with such a
   await Promise.all([queue.add(0), new Queue(client, "odd/").add(0)]);
   const results = await Promise.all(["queues/mail/", "odd/"].map((name) => cli("queue", "counts", name)));
   expect(results.map(({ stdout }) => stdout.split("\n")[0])).toEqual(["ready: 1", "ready: 1"]);
+});
+
+test("queue shows the last tick of each schedule, and removes an old one", async () => {
+  const { client, queue, run } = await setUp();
+  const stop = new AbortController();
+  const crons = Object.entries({ often: "* * * * * *", rare: "0 0 29 2 *" });
+  const scheduled = crons.map(([name, cron]) => schedule(queue, name, cron, 0, { signal: stop.signal }));
+  await expect.poll(async () => (await queue.counts()).ready).toBe(1);
+  await expect.poll(() => client.getText("queues/mail/schedules/rare")).toBeDefined();
+  stop.abort();
+  await Promise.all(scheduled);
+  expect((await run("schedules")).stdout).toMatch(/^"often"\n.*\n {2}last tick: 2\S+Z\n"rare"\n.* UTC"\n.*none yet\n$/);
+  expect([(await run("unschedule", "often")).code, (await run("unschedule", "often")).code]).toEqual([0, 1]);
+  expect(linesOf((await run("schedules", "-w", "json")).stdout)).toEqual([{ name: "rare", cron: "0 0 29 2 * UTC" }]);
 });
 
 test("queue prints no control character of a job", async () => {

@@ -6,7 +6,9 @@
 import { spawnSync } from "node:child_process";
 import { resolve } from "node:path";
 import { expect, test } from "vitest";
-import { JobError, Queue, queueMetrics } from "../../../src/index.ts";
+import { scheduleValue } from "../../../src/concurrency/queue/format.ts";
+import { parseCron } from "../../../src/concurrency/queue/schedule/cron.ts";
+import { JobError, Queue, queueMetrics, schedule } from "../../../src/index.ts";
 import { openQueues, untilAborted } from "../../support/queues.ts";
 import { hasPromtool, Scrapes } from "../../support/scrapes.ts";
 
@@ -75,6 +77,17 @@ const SCENARIOS: readonly (readonly [string, readonly string[], (queues: Queues,
     ({ stage, queue }, web) => {
       web.work(() => Promise.reject(new JobError("HTTP 429", { retryAfterMs: 86_400_000 })));
       return stage.settle(queue.add(0, { delayMs: 120_000 }));
+    },
+  ],
+  [
+    "a schedule whose tick a wrong clock has added a year early",
+    ["QuorateScheduleOverdue"],
+    async ({ stage, client, runFor }, web) => {
+      const last = Math.floor(client.host.clock.wallNow()) + 365 * 86_400_000;
+      await stage.settle(client.put("q/schedules/a", scheduleValue({ last, cron: "* * * * * UTC", since: last })));
+      await parseCron("* * * * *", "UTC", 0);
+      void schedule(web.queue, "a", "* * * * *", 0);
+      await runFor(360_000);
     },
   ],
   [

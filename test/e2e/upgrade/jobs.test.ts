@@ -46,10 +46,13 @@ test("the jobs, counters and limits that the last release has stored work", { ti
     const stop = new AbortController();
     await queue.add("failed", { id: "failed" });
     await queue.work(() => { stop.abort(); throw new Error("boom"); }, { attempts: 1, signal: stop.signal });
-    await queue.add("running", { id: "running" });
+    await queue.add("running", { id: "running", group: "g" });
+    await queue.add("held", { id: "held", group: "g" });
     await new Promise((started) => queue.work(() => new Promise(() => started()), { ttl: 2 }));
     for (const id of ["delayed", "cancelled"]) await queue.add(id, { id, delayMs: 3_600_000 });
-    await queue.add("ready", { id: "ready" });
+    for (const data of ["replaced", "ready"]) await queue.add(data, { id: "ready" });
+    for (const data of ["replaced", "unsorted"]) await queue.add(data, { id: "unsorted", group: "g" });
+    await queue.add("again", { id: "running", group: "g" });
     console.log((await queue.add("generated")).id);
     process.exit();`;
   const generated = (await outputOf(startScript(old, source, { dir, limit: LIMIT }))).trim();
@@ -60,9 +63,18 @@ test("the jobs, counters and limits that the last release has stored work", { ti
   expect(await rateLimit(client, "rate", LIMIT)).toMatchObject({ allowed: true, remaining: 0 });
 
   const queue = new Queue<string>(client, "q");
-  const ids = ["failed", "running", "delayed", "cancelled", "ready", generated];
+  const ids = ["failed", "running", "delayed", "cancelled", "ready", generated, "held", "unsorted"];
   const jobs = await Promise.all(ids.map((id) => queue.get(id, { scanFailed: true })));
-  expect(jobs.map((job) => job?.state)).toEqual(["failed", "running", "delayed", "delayed", "ready", "ready"]);
+  expect(jobs.map((job) => job?.state)).toEqual([
+    "failed",
+    "running",
+    "delayed",
+    "delayed",
+    "ready",
+    "ready",
+    "held",
+    "held",
+  ]);
   expect([await jobs[0]!.retry(), await jobs[2]!.retry(), await jobs[3]!.remove()]).toEqual([true, true, true]);
   const stop = new AbortController();
   const working = queue.work(({ data, commit }) => commit([op.put(`done/${data}`, "")]), { signal: stop.signal });
@@ -70,8 +82,12 @@ test("the jobs, counters and limits that the last release has stored work", { ti
   stop.abort();
   await working;
   expect((await below(client, "done/")).map((kv) => `${kv.keyText()} ${kv.version}`)).toEqual([
-    ...["delayed 1", "failed 1", "generated 1", "ready 1", "running 1"],
+    ...["again 1", "delayed 1", "failed 1", "generated 1", "held 1", "ready 1", "unsorted 1"],
   ]);
+  const inOrder = (await below(client, "done/"))
+    .toSorted((a, b) => a.modRevision - b.modRevision)
+    .map((kv) => kv.keyText());
+  expect(inOrder.filter((data) => /again|held|unsorted/.test(data))).toEqual(["again", "held", "unsorted"]);
   expect(await below(client, "q/")).toEqual([]);
 });
 
@@ -105,7 +121,8 @@ const REPLICA = `
   async function add() {
     const n = added++;
     const id = given.name + "/" + String(n).padStart(6, "0");
-    const options = [{}, { id }, { id, delayMs: 50 }, given.hasGroups ? { group: given.name } : {}][n % 4];
+    const grouped = given.isOld ? { group: given.name, id } : { group: given.name };
+    const options = [{}, { id }, { id, delayMs: 50 }, grouped, given.isOld ? {} : { priority: n % 2 ? "high" : "low" }][n % 5];
     await client.txn().then(op.put("added/" + id, options.group ?? ""), queue.op.add({ n, key: "done/" + id }, options)).commit();
   }
   if (!given.onlyWorks) {
@@ -125,7 +142,7 @@ test("a rolling deploy with a rollback loses no job, and commits none twice", { 
   /** Resolves when the replica has committed some jobs. Meanwhile, one id is added again and again. */
   async function startReplica(main: string): Promise<Running> {
     const name = `web${started++}`;
-    const replica = startScript(main, REPLICA, { name, url: node.clientUrl, hasGroups: main === MAIN });
+    const replica = startScript(main, REPLICA, { name, url: node.clientUrl, isOld: main !== MAIN });
     const commits = async (): Promise<number> => {
       await queue.add({ n: 1, key: `repeated/${++repeats}` }, { id: "repeated" });
       return (await below(client, "done/")).filter((kv) => kv.text() === name).length;
@@ -157,13 +174,12 @@ test("a rolling deploy with a rollback loses no job, and commits none twice", { 
   expect(done.map((kv) => [kv.keyText(), kv.version])).toEqual(added.map((kv) => [kv.keyText(), 1]));
   const groups = Map.groupBy(added.keys(), (i) => added[i]!.text());
   groups.delete("");
-  expect(groups.size).toBe(4);
+  expect(groups.size).toBe(8);
   for (const jobs of groups.values()) {
     const revisions = jobs.map((i) => done[i]!.modRevision);
     expect(revisions).toEqual(revisions.toSorted((a, b) => a - b));
   }
   // Beside old workers, a repeated id may run once too often. But its last data must run.
   expect(await client.getText(`repeated/${repeats}`)).toBeDefined();
-  // An old worker leaves the hint of a job behind.
-  expect((await below(client, "q/")).map((kv) => kv.keyText()).filter((key) => !key.startsWith("at/"))).toEqual([]);
+  expect((await below(client, "q/")).map((kv) => kv.keyText())).toEqual([]);
 });

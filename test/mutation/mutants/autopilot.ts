@@ -507,7 +507,7 @@ export const AUTOPILOT_MUTANTS: readonly Mutant[] = [
   job(
     "job-takes-grace-period",
     "a function that never ends delays the seal until Docker kills the process",
-    { in: "jobWaitMsOf", find: "closeTimeoutMs / 4", replace: "closeTimeoutMs / 2" },
+    { in: "stopTimesOf", find: "closeTimeoutMs / 4", replace: "closeTimeoutMs / 2" },
     "does not prevent the seal",
   ),
   job(

@@ -437,7 +437,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   worker(
     "no-grace",
     "a stop aborts the jobs at once",
-    { in: "QueueWorker.run", find: "STOP_GRACE_MS", replace: "0" },
+    { in: "QueueWorker.run", find: "sessions.graceMs", replace: "0" },
     "waits five seconds",
   ),
   worker(

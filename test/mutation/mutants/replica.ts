@@ -292,7 +292,7 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   job(
     "job-holds-seal",
     "a function that never ends prevents the seal",
-    { in: "nextExit", find: "Math.min(deadline, now + jobWaitMsOf(config) + JOB_WAIT_MS_MIN)", replace: "Infinity" },
+    { in: "nextExit", find: "Math.min(deadline, now + sealWaitMsOf(config))", replace: "Infinity" },
     "does not prevent the seal",
   ),
   job(

@@ -44,10 +44,10 @@ export class AddOp implements Op<{ readonly succeeded: boolean }> {
   readonly txn: TxnRequest;
   readonly #prefix: Uint8Array;
   readonly #dataKey: Uint8Array;
-  /** Undefined for a generated id, which is never in the queue. */
+  /** Undefined if the id is never in the queue, as a generated one. */
   readonly #putNext: PutRequest | undefined;
 
-  /** `job` is undefined for a generated id. */
+  /** `job` is undefined for such an id. */
   constructor(host: QueueHost, id: string, writes: RequestOp[], job: NewJob | undefined) {
     const putData = writes[0] as PutRequest;
     const compare = [isAbsent(putData.key)];

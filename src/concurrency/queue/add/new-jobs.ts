@@ -49,7 +49,10 @@ export class NewJobs {
     return this.build(data, options);
   }
 
-  /** Like `prepare`, but checks only the data. The schema gets the JSON, and not `data`, because a worker gets only that. */
+  /**
+   * Like `prepare`, but checks only the data. The schema gets the JSON, and not `data`, because a worker gets only that. An add
+   * with both an id and a group does nothing if the id is in the queue.
+   */
   build(
     data: unknown,
     { id: ownId, group, delayMs = 0, priority = "normal", keepDueTime }: AddOptions,
@@ -64,7 +67,7 @@ export class NewJobs {
       host,
       id,
       writes,
-      ownId === undefined ? undefined : { data: json, dueAt, priority, keepDueTime },
+      ownId === undefined || group !== undefined ? undefined : { data: json, dueAt, priority, keepDueTime },
     );
     const ifValid = (validated: Validated<unknown>): AddOp => {
       if ("error" in validated) throw validated.error;

@@ -18,13 +18,15 @@ interface Placed extends JobFields, Pick<IndexedJob, "time" | "priority"> {
 
 /** What the job is after the add. `job` is undefined if it has ended. */
 export function replaced(host: QueueHost, job: Placed | undefined, next: RepeatedAdd): Placed {
-  const [{ dueAt, priority, group }, now] = [next, wallNowOf(host)];
+  const [{ priority, group }, now] = [next, wallNowOf(host)];
+  const notBefore = (job?.notBefore ?? 0) > now ? job?.notBefore : undefined;
+  const dueAt = notBefore === undefined ? next.dueAt : Math.max(notBefore, next.dueAt ?? 0);
   // The new data gets at least one run. But a job that kills its process must stay a suspect.
   const losses = Math.min(job?.losses ?? 0, LOSSES_MAX - 1);
   // A job of a group keeps its place in the order.
   if (job?.group !== undefined) return { ...job, losses };
   if (job !== undefined && next.keepDueTime) return { ...job, losses, priority };
-  const fresh = { attempts: 0, losses, priority, retryingSince: job && retryingSinceOf(job, now, dueAt) };
+  const fresh = { attempts: 0, losses, priority, notBefore, retryingSince: job && retryingSinceOf(job, now, dueAt) };
   if (job === undefined && group !== undefined) return { ...fresh, group, folder: "inbox", time: 0 };
   if (dueAt !== undefined) return { ...fresh, folder: "delayed", time: dueAt };
   // Otherwise an id that is added again and again would never reach the front of a backlog.

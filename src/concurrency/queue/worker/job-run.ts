@@ -41,6 +41,9 @@ interface Thrown {
   readonly error: unknown;
 }
 
+/** The end of a run whose function still runs when `close()` no longer waits. */
+const ABANDONED: Thrown = { error: "it has outlasted the stop" };
+
 /** What a run tells its worker. */
 export interface RunEvents {
   /** The transaction that finishes the job is being sent. */
@@ -112,12 +115,14 @@ export class JobRun<T> {
       timeoutMs === Infinity
         ? undefined
         : client.host.clock.after(timeoutMs, () => this.#timeOut(timeoutMs, ended.resolve));
+    const unsubscribeClose = onceAborted(this.#host.abandoned, () => ended.resolve(ABANDONED));
     this.#call().then(ended.resolve, (error: unknown) => ended.resolve({ error }));
     const thrown = await ended.promise;
     this.#hasReturned = true;
     timer?.cancel();
     unsubscribeStop();
     unsubscribeLoss();
+    unsubscribeClose();
     return thrown;
   }
 
@@ -199,13 +204,24 @@ export class JobRun<T> {
     await this.#committing;
     const failure = thrown ?? this.#commitFailure;
     if (this.#isFinished) {
-      if (thrown !== undefined) this.#warn("is finished, but its function has then failed", thrown);
-    } else if (this.#wasInterrupted(failure)) {
+      if (thrown !== undefined && thrown !== ABANDONED)
+        this.#warn("is finished, but its function has then failed", thrown);
+    } else if (thrown === ABANDONED) await this.#giveBack();
+    else if (this.#wasInterrupted(failure)) {
       if (claimant === undefined) return;
       const isLoss = this.#abortedBy === "lost session" && !claimant.hasMetOutage;
       await (isLoss ? requeueLost(host, job) : requeue(host, job));
     } else if (failure === undefined) await this.#finish([], []);
     else await this.#retryOrFail(failure);
+  }
+
+  /** The function still runs, so the job waits as long as after a crash. But it has not lost its worker. */
+  async #giveBack(): Promise<void> {
+    const [host, ttl] = [this.#host, this.#claimant?.session.ttl];
+    const again = `so it runs again${ttl === undefined ? "" : `, in ${ttl} s at the earliest`}`;
+    const message = `${this.#text} has outlasted the stop, ${again}. Raise graceMs, or end the job when its signal aborts`;
+    host.client.host.warn(message, "job outlasted stop", host.who);
+    if (ttl !== undefined) await requeue(host, this.#stored.job, ttl * 1_000, [], true);
   }
 
   /** Whether a stop or a lost session may be why the function has ended. Its end then proves nothing. */

@@ -1,6 +1,7 @@
 /** A worker's session, and its key in `workers/`. The worker's claims are its own for as long as that key exists. */
 import { onceAborted } from "../../../base/abort.ts";
 import { StoreError } from "../../../base/errors.ts";
+import type { Job } from "../../../client/open-sessions.ts";
 import { awaitCleanup } from "../../../lock-queue/waiter.ts";
 import type { ClientCallContext } from "../../call-context.ts";
 import { closing, Session } from "../../session.ts";
@@ -27,13 +28,13 @@ export async function register(
   { client, format, who }: QueueHost,
   ttl: number,
   context: ClientCallContext,
-  interrupt: () => void,
+  { interrupt, abandon }: Pick<Job, "interrupt" | "abandon">,
 ): Promise<Registration | undefined> {
   for (;;) {
     let session: Session | undefined;
     try {
       session = await context.retry((call) => Session.open(client, { ttl, ...call }));
-      if (!session.startJob({ describe: () => `jobs of ${who}`, interrupt })) throw closing();
+      if (!session.startJob({ describe: () => `jobs of ${who}`, interrupt, abandon })) throw closing();
       const [{ lease }, worker] = [session, workerName(session.lease)];
       const value = workerValue(client.host.holder);
       const { revision } = await context.retry((call) =>

@@ -13,17 +13,19 @@ const ON_FAILED_LOSSES = 2;
 /** Workers read the values of waiting jobs in pages, so their errors are shorter. */
 export const ERROR_CHARS_MAX = { waiting: 200, failed: 2_000 } as const;
 
-/** Without `delayMs`, the job gets its old place back. */
+/** Without `delayMs`, the job gets its old place back. With `isStillRunning`, no repeated add shortens the delay. */
 export async function requeue(
   host: WorkerHost,
   job: IndexedJob,
   delayMs: number = 0,
   conditions: readonly Compare[] = [],
+  isStillRunning: boolean = false,
 ): Promise<void> {
   const [{ format }, { id, priority }] = [host, job];
   const error = job.error?.slice(0, ERROR_CHARS_MAX.waiting).toWellFormed();
-  const value = waitingValue({ ...job, error, order: delayMs > 0 ? undefined : job.order });
   const time = storedTime(Math.ceil(wallNowOf(host) + delayMs));
+  const [order, notBefore] = [delayMs > 0 ? undefined : job.order, isStillRunning ? time : undefined];
+  const value = waitingValue({ ...job, error, order, notBefore });
   const writes =
     delayMs > 0
       ? [put(format.waitingKey("delayed", priority, time, id), value), hintAt(host, id, time)]

@@ -2,6 +2,7 @@
 import { Cancellation, onceAborted } from "../../../base/abort.ts";
 import { forCaller, StoreError } from "../../../base/errors.ts";
 import type { QueueMetrics } from "../../../client/job-metrics.ts";
+import { sleep } from "../../../platform/clock.ts";
 import { ClientCallContext } from "../../call-context.ts";
 import { closing } from "../../session.ts";
 import { BatchSize } from "../batch-size.ts";
@@ -25,8 +26,6 @@ import { requeue } from "./requeue.ts";
 import { isSuspect, type RunningSuspects, suspectsOf } from "./suspects.ts";
 import { watchPrefix } from "./wake-ups.ts";
 
-/** How long a stopping worker lets its jobs run before it aborts their signals. */
-const STOP_GRACE_MS = 5_000;
 /** How long a claimed job waits for the place of a finishing one. Then another worker should have it. */
 const PLACE_WAIT_MS = 25;
 
@@ -72,7 +71,7 @@ export class QueueWorker<T> {
     const { onFailed } = options;
     this.#host = { ...host, metrics, onFailed, interrupted: this.#interrupted, abandoned: this.#abandoned };
     this.#options = options;
-    this.#context = new ClientCallContext(host.client, { signal: options.signal });
+    this.#context = new ClientCallContext(host.client, { signal: options.signal }, host.client.host.sessions.stopping);
     this.#places = new Places(options.concurrency);
     this.#backlogs = new Backlogs(host, (hash) => this.#index < 0 || this.#rankOf({ hash }) === 0);
     this.#suspects = suspectsOf(host.client);
@@ -82,7 +81,8 @@ export class QueueWorker<T> {
 
   async run(): Promise<void> {
     using context = this.#context;
-    const { clock, closed } = this.#host.client.host;
+    const { clock, closed, sessions } = this.#host.client.host;
+    const [endTask, wasClosed, isLate] = [sessions.addTask(), closed.aborted, context.ended !== undefined];
     const interrupt = (): void =>
       this.#interrupted.abort(() => new StoreError("CANCELLED", { message: "quorate: the worker is stopping" }));
     const unsubscribe = onceAborted(closed, interrupt);
@@ -90,13 +90,16 @@ export class QueueWorker<T> {
     const ended = Promise.all(this.#startTasks().map((task) => task.catch((error: unknown) => this.#fail(error))));
 
     await stopped;
-    const isByCaller = this.#options.signal?.aborted === true;
-    const grace = clock.after(STOP_GRACE_MS, interrupt);
+    const isByCaller = this.#options.signal?.aborted === true || (sessions.stopping.aborted && !wasClosed);
+    const grace = clock.after(sessions.graceMs, interrupt);
     await ended;
     this.#retire();
     await this.#retired;
     grace.cancel();
     unsubscribe();
+    endTask();
+    // A loop that calls `work` again must not starve the stop.
+    if (isLate) await sleep(clock, 1);
     // The outcome "rejected" would say that no job has run.
     if (!isByCaller) throw forCaller(context.ended, this.#hasRun ? "unknown" : undefined);
   }
@@ -170,7 +173,13 @@ export class QueueWorker<T> {
   }
 
   async #register(): Promise<void> {
-    const registration = await register(this.#host, this.#options.ttl, this.#context, () => this.#fail(closing()));
+    const registration = await register(this.#host, this.#options.ttl, this.#context, {
+      interrupt: () => this.#fail(closing()),
+      abandon: () => {
+        this.#interrupted.abort(closing);
+        this.#abandoned.abort(closing);
+      },
+    });
     this.#registration = registration;
     this.#areWorkersStale = true;
     if (registration === undefined) return this.#noteFull();
