@@ -4,6 +4,8 @@ import { check, count, func, listOf, object, type Schema, schema } from "../base
 import type { Clock } from "../platform/clock.ts";
 import { drainOf, type HttpServer } from "../platform/node/drain.ts";
 
+export type { HttpServer };
+
 /** Options of `exitOnSignals`. */
 export interface ExitOptions {
   /**

@@ -69,7 +69,7 @@ describe.each(PAGES)("%s", (page) => {
       const node = await quorate.Node.open(code.includes(RUNNING) ? { listenClientUrl: "ws://127.0.0.1:0" } : {});
       onTestFinished(() => node.close());
       const text = await withFreePorts(code.replaceAll(RUNNING, (node.clientUrl ?? "").replace("ws://", "")));
-      const imports = text.match(/^import .*\n/gm)?.filter((line) => !line.includes('"vitest"')) ?? [];
+      const imports = text.match(/^import .*\n/gm)?.filter((line) => !/"(vitest|valibot|quorate)"/.test(line)) ?? [];
       writeFileSync(
         file,
         `import * as v from "valibot";\nimport { expect, vi } from "vitest";\nimport * as quorate from "../src/index.ts";\n` +
@@ -89,7 +89,8 @@ describe.each(PAGES)("%s", (page) => {
       const { run } = (await import(file)) as { run: (node: quorate.Node) => Promise<void> };
       process.chdir(dir);
       await run(node);
-      expect(said.sort()).toEqual(saidBy(code).sort());
+      // A worker prints after the block has ended.
+      await expect.poll(() => said.toSorted()).toEqual(saidBy(code).sort());
       // A subscriber would trace the requests of all later tests in this process, and lengthen their stack traces.
       expect(tracingChannel("quorate:request").hasSubscribers).toBe(false);
     },

@@ -57,10 +57,10 @@ test("an abort adds no further job", async () => {
 });
 
 test("the transactions shrink if the members allow only small ones", async () => {
-  const { stage, start, counts } = await openQueues();
+  const { stage, start } = await openQueues();
   const web = await start();
   web.fault = (request, send) =>
-    request.kind === "txn" ? Promise.try(() => checkTxn(request, 10)).then(send) : undefined;
+    request.kind === "txn" ? Promise.try(() => checkTxn(request, 9)).then(send) : undefined;
   await stage.settle(web.queue.addMany(numbers(120)));
-  expect(await counts()).toEqual({ ...NONE, ready: 120 });
+  expect(await stage.settle(web.queue.counts())).toEqual({ ...NONE, ready: 120 });
 });

@@ -2,8 +2,8 @@
 import { compareBytes } from "../../../base/bytes.ts";
 import type { RequestOptions } from "../../../client/kv.ts";
 import { op } from "../../../client/txn.ts";
-import { following } from "../../../protocol/range.ts";
-import { type Folder, type Place, placeOf, type WaitingFolder } from "../format.ts";
+import { following, prefixEnd } from "../../../protocol/range.ts";
+import { type Place, placeOf, type WaitingFolder } from "../format.ts";
 import { type QueueHost, wallNowOf } from "../host.ts";
 import { inParallel } from "../in-parallel.ts";
 import type { JobState, Priority, QueueCounts } from "../job.ts";
@@ -13,6 +13,8 @@ import { type Found, type Span, scan, spansOf, stateOf } from "./spans.ts";
 export const STATES: readonly JobState[] = ["ready", "delayed", "held", "running", "failed"];
 /** Each repeated add that no worker has dealt with takes several reads. Further jobs show at their old times. */
 const REPEATED_ADDS_MAX = 100;
+/** The lowest `maxTxnOps` that a queue works with. */
+const TXN_READS_MAX = 9;
 
 interface Repeated {
   readonly added: Found;
@@ -72,16 +74,20 @@ function spansAfter({ format }: QueueHost, spans: readonly Span[], after: Uint8A
 export async function countsOf(host: QueueHost, call: RequestOptions): Promise<QueueCounts> {
   const [{ client, format }, now] = [host, wallNowOf(host)];
   const spans = STATES.flatMap((state) => spansOf(host, state, now).map((span) => ({ ...span, state })));
-  const countIn = (folder: Folder) => op.get(format.folder(folder), { prefix: true, countOnly: true });
-  const reads = spans.map(({ key, rangeEnd }) => op.get(key, { rangeEnd, countOnly: true }));
-  const { results, revision } = await client
-    .txn()
-    .then(countIn("workers"), countIn("next"), ...reads)
-    .commit(call);
-  const [workers, next, ...jobs] = results;
-  const counts = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: workers.count };
+  const folders = (["workers", "next"] as const).map((folder) => format.folder(folder));
+  const ranges = [...folders.map((key) => ({ key, rangeEnd: prefixEnd(key) })), ...spans];
+  const read = (some: typeof ranges, revision?: number) => {
+    const reads = some.map(({ key, rangeEnd }) => op.get(key, { rangeEnd, revision, countOnly: true }));
+    return client
+      .txn()
+      .then(...reads)
+      .commit(call);
+  };
+  const { results, revision } = await read(ranges.slice(0, TXN_READS_MAX));
+  const [workers, next, ...jobs] = [...results, ...(await read(ranges.slice(TXN_READS_MAX), revision)).results];
+  const counts = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: workers!.count };
   for (const [i, { state }] of spans.entries()) counts[state] += jobs[i]!.count;
-  for (const { added, old } of next.count === 0 ? [] : (await repeatedAdds(host, call, revision)).repeated) {
+  for (const { added, old } of next!.count === 0 ? [] : (await repeatedAdds(host, call, revision)).repeated) {
     counts[stateOf(host, added, now)] += 1;
     if (old !== undefined) counts[stateOf(host, old, now)] -= 1;
   }
