@@ -72,6 +72,8 @@ export interface ClusterView {
   readonly rolledBackTo?: number | undefined;
   /** This member has no leader, and was the last leader that it knows of. So the uploads of its last term are its own. */
   readonly hasLedLast?: boolean | undefined;
+  /** This member leads, and holds requests until it has deleted the keys that have expired. So the calls of a spare wait too. */
+  readonly awaitsExpiry?: boolean | undefined;
 }
 
 /**
@@ -242,6 +244,7 @@ const REPORT: Field<Report> = extensibleTuple<Report>({
       hasPassedRollbackCheck: flag,
       rolledBackTo: optional(count),
       hasLedLast: flag,
+      awaitsExpiry: flag,
     }),
   ),
   isDrained: flag,

@@ -2,6 +2,7 @@
 
 import { badConfig } from "../base/errors.ts";
 import { ChangeEmitter, type LocalReplica, type ReplicaState } from "../replica/local-replica.ts";
+import { AWAITS_EXPIRY } from "../replica/status.ts";
 import type { LocalMember } from "./member.ts";
 
 export function fixedReplica(member: LocalMember): LocalReplica {
@@ -14,6 +15,7 @@ export function fixedReplica(member: LocalMember): LocalReplica {
   };
   member.onLeader(notify);
   member.onMembers(notify);
+  member.onExpiryEnded(notify);
   member.onFailure(({ message }) => stop(message));
   void member.stopped.then(() => stop());
   return {
@@ -21,7 +23,8 @@ export function fixedReplica(member: LocalMember): LocalReplica {
       const { id, name, peerUrl, clientUrl, clusterId } = member;
       const members = member.members();
       const leader = member.leader().member;
-      const reason = stopReason ?? (leader === undefined ? "there is no leader" : undefined);
+      const delay = member.awaitsExpiry ? AWAITS_EXPIRY : undefined;
+      const reason = stopReason ?? (leader === undefined ? "there is no leader" : delay);
       const role = members.some((each) => each.id === id && each.isLearner) ? "joining" : "voter";
       const status = { role, isReady: reason === undefined, reason, autopilot: undefined } as const;
       return { ...status, id, name, peerUrl, clientUrl, clusterId, members, leader, voterUrls: [] };

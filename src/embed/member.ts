@@ -48,7 +48,18 @@ export interface MemberHooks {
 /** What `Node` needs of its member. The member may run in another thread, so only plain data crosses this interface. */
 export type LocalMember = Pick<
   Server,
-  "id" | "name" | "clientUrl" | "peerUrl" | "leader" | "members" | "memberMetrics" | "onFailure" | "stopped" | "close"
+  | "id"
+  | "name"
+  | "clientUrl"
+  | "peerUrl"
+  | "leader"
+  | "members"
+  | "memberMetrics"
+  | "onFailure"
+  | "awaitsExpiry"
+  | "onExpiryEnded"
+  | "stopped"
+  | "close"
 > &
   RoutedMember;
 

@@ -33,6 +33,7 @@ export interface MemberView {
   readonly clusterId: LocalMember["clusterId"];
   readonly leader: ReturnType<LocalMember["leader"]>;
   readonly members: ReturnType<LocalMember["members"]>;
+  readonly awaitsExpiry: boolean;
 }
 
 /** What the worker runs: a member, or a whole replica with the autopilot, which may have several members in turn. */

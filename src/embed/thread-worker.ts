@@ -153,11 +153,13 @@ class MemberWorker {
       clusterId: server.clusterId,
       leader: server.leader(),
       members: server.members(),
+      awaitsExpiry: server.awaitsExpiry,
     });
     // A change is sent before the response that caused it, so the caller sees the new view.
     const sendView = (): void => this.#outbox.send(["view", number, view()]);
     server.onLeader(sendView);
     server.onMembers(sendView);
+    server.onExpiryEnded(sendView);
     const { id, name, clientUrl, peerUrl } = server;
     this.#outbox.send(["member", number, { id, name, clientUrl, peerUrl }, view()]);
     void server.stopped.then(async (error) => {

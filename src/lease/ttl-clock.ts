@@ -6,24 +6,16 @@
  * one mark has the start of all leases of a second. Only a renewed lease has a start of its own.
  */
 import type { Term } from "../base/ids.ts";
-import type { Grant } from "./lease.ts";
+import type { Lease } from "./lease.ts";
 import type { Lessor } from "./lessor.ts";
+import { type Start, type Starts, UNKNOWN } from "./starts.ts";
 import { type LoggedTimestamp, TIMESTAMP_INTERVAL_MS } from "./timestamp.ts";
-
-/** A moment on both clocks. */
-export interface Start {
-  readonly ttlClock: number;
-  readonly leaseClock: number;
-}
 
 /** The start of the leases that were granted after the mark before it. */
 export interface Mark extends Start {
   /** The number of the newest of these grants: it rises with the serial number, but does not wrap. */
   readonly grant: number;
 }
-
-/** The start of a lease that may have been renewed without a timestamp. */
-export const UNKNOWN: Start = { ttlClock: Number.MAX_SAFE_INTEGER, leaseClock: Number.MAX_SAFE_INTEGER };
 
 /** Names a timestamp, and says how much later it is than the others of its term. */
 export interface Position {
@@ -52,8 +44,8 @@ export interface LoadedTtlClock {
   readonly reading: Reading;
   /** Ascending. */
   readonly marks: Mark[];
-  /** By serial number. */
-  readonly starts: Map<number, Start>;
+  /** By slot. */
+  readonly starts: Starts;
 }
 
 type Leases = Pick<Lessor, "clock" | "counters" | "lastSlot" | "at">;
@@ -66,7 +58,7 @@ export class TtlClock {
   reading: Reading;
   readonly #records: TtlClockRecords;
   readonly #leases: Leases;
-  readonly #starts: Map<number, Start>;
+  readonly #starts: Starts;
   #marks: Mark[];
   /** The search for marks without leases: its last slot, and which marks it has found in use, by position. */
   #sweep: { slot: number; readonly isUsed: Uint8Array } | undefined;
@@ -79,15 +71,20 @@ export class TtlClock {
     this.#starts = starts;
   }
 
+  /** How many leases have a start of their own. Each has a record in the state. */
+  get ownStarts(): number {
+    return this.#starts.size;
+  }
+
   /** Undefined if the lease is newer than the last timestamp. */
-  startOf({ serial }: Pick<Grant, "serial">): Start | undefined {
-    return this.#starts.get(serial) ?? this.#marks[this.#markOf(serial)];
+  startOf({ serial, slot }: Lease): Start | undefined {
+    return this.#starts.get(slot) ?? this.#marks[this.#markOf(serial)];
   }
 
   /** Whether a timestamp of this term has named the lease, and covers a renewal at this offset. */
-  covers({ serial }: Grant, { term, offsetMs }: Position): boolean {
+  covers({ slot }: Lease, { term, offsetMs }: Position): boolean {
     const { termStart = Infinity } = this.reading;
-    const start = this.#starts.get(serial) ?? UNKNOWN;
+    const start = this.#starts.get(slot) ?? UNKNOWN;
     if (this.reading.term !== term || start === UNKNOWN) return false;
     return start.ttlClock - termStart >= Math.max(offsetMs, TIMESTAMP_INTERVAL_MS + 1);
   }
@@ -107,8 +104,17 @@ export class TtlClock {
     }
     const now = { term, offsetMs, termStart: termStart ?? ttlClock };
     this.reading = { ...this.reading, ...now, ttlClock: now.termStart + offsetMs };
-    if (termStart === undefined) this.reset(serial, now.termStart);
-    else this.mark(serial);
+    if (termStart === undefined) {
+      this.reset(serial, now.termStart);
+      return;
+    }
+    // The time of a copy may be ahead of the clock that has restored it. Its mark must not delay all later ones.
+    const last = this.#marks.at(-1);
+    if (last !== undefined && last.ttlClock > this.reading.ttlClock + TIMESTAMP_INTERVAL_MS) {
+      this.#records.writeMark(secondOf(this.#marks.pop()!), undefined);
+      this.#sweep = undefined;
+    }
+    this.mark(serial);
   }
 
   /** Gives the leases up to this serial number a start, unless they have one. */
@@ -130,28 +136,31 @@ export class TtlClock {
   /** Starts all leases up to this serial number again, because any of them may have been renewed. */
   reset(serial: number, termStart: number | undefined = undefined): void {
     for (const mark of this.#marks.splice(0)) this.#records.writeMark(secondOf(mark), undefined);
-    for (const each of this.#starts.keys()) this.revoked({ serial: each });
+    for (let slot = 1; this.#starts.size > 0 && slot <= this.#leases.lastSlot; slot++) {
+      const lease = this.#leases.at(slot);
+      if (lease !== undefined) this.revoked(lease);
+    }
     this.#sweep = undefined;
     this.reading = { ...this.reading, termStart };
     this.mark(serial, TIMESTAMP_INTERVAL_MS);
   }
 
   /** The last timestamp has named the lease. */
-  renewed({ serial }: Grant): void {
-    this.#setStart(serial, { ttlClock: this.reading.ttlClock + TIMESTAMP_INTERVAL_MS, leaseClock: this.#leases.clock });
+  renewed(lease: Lease): void {
+    this.#setStart(lease, { ttlClock: this.reading.ttlClock + TIMESTAMP_INTERVAL_MS, leaseClock: this.#leases.clock });
   }
 
   /** The lease has no start until a timestamp names it. */
-  forget({ serial }: Grant): void {
-    this.#setStart(serial, UNKNOWN);
+  forget(lease: Lease): void {
+    this.#setStart(lease, UNKNOWN);
   }
 
-  revoked({ serial }: Pick<Grant, "serial">): void {
-    if (this.#starts.delete(serial)) this.#records.writeStart(serial, undefined);
+  revoked({ serial, slot }: Lease): void {
+    if (this.#starts.delete(slot)) this.#records.writeStart(serial, undefined);
   }
 
-  #setStart(serial: number, start: Start): void {
-    this.#starts.set(serial, start);
+  #setStart({ serial, slot }: Lease, start: Start): void {
+    this.#starts.set(slot, start);
     this.#records.writeStart(serial, start);
   }
 

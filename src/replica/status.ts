@@ -115,3 +115,6 @@ export interface Recovery {
    */
   readonly earlierUndoRevision?: number | undefined;
 }
+
+/** The reason of a replica whose calls would wait, with or without the autopilot. */
+export const AWAITS_EXPIRY = "waiting until the leader has deleted the keys that have expired";

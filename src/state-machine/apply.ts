@@ -299,7 +299,8 @@ function applyLeaseCheckpoint(context: ApplyContext, command: LeaseCheckpointCom
   if (timestamp !== undefined) timestamps.record(term, timestamp);
   const found = command.checkpoints.filter((checkpoint) => lessor.checkpoint(checkpoint, checkpoint.remainingTtl));
   for (const each of found) {
-    if (each.remainingTtl === 0 && hasNoHolder(store, lessor.lookup(each.id)!)) timestamps.ttlClock.renewed(each);
+    const lease = lessor.lookup(each.id)!;
+    if (each.remainingTtl === 0 && hasNoHolder(store, lease)) timestamps.ttlClock.renewed(lease);
   }
   return { kind: "leaseList", leases: found.map(({ id }) => id) };
 }

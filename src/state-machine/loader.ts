@@ -5,6 +5,7 @@ import type { Budget, Slices } from "../kv/time-slicing.ts";
 import { KeyUsage } from "../kv/usage.ts";
 import type { LeaseTable } from "../lease/lease.ts";
 import { KEYS_PER_SLICE, LessorLoader } from "../lease/lessor.ts";
+import { LEASES_PER_SLICE } from "../lease/starts.ts";
 import type { Alarm } from "../protocol/responses.ts";
 import { decodeUsersRecord, type UsersRecord } from "./auth-records.ts";
 import { loadClientSessions } from "./client-sessions.ts";
@@ -114,6 +115,11 @@ export class StateMachineLoader {
   /** Time-sliced, because a million keys take seconds. With `known`, the loader needs no revision and no lease. */
   *finishInSlices(options: StateMachineOptions, budget: Budget, known?: Indexes): Slices<StateMachine> {
     const indexes = known ?? (yield* this.#finishIndexes(budget));
+    const { leases } = indexes;
+    for (const _ of this.#timestamps.starts.place(leases.slots.last, (slot) => leases.at(slot))) {
+      budget.left -= LEASES_PER_SLICE;
+      if (budget.left <= 0) yield;
+    }
     const clientSessions = yield* loadClientSessions(this.#clients, budget);
     if (this.#highestRevision > this.#meta.revision) {
       throw new StoreError("STATE_CORRUPT", {

@@ -1,8 +1,9 @@
 /** The records of the last timestamp and of the TTL clock (docs/internals/file-format.md). */
 import { ByteReader, ByteWriter } from "../base/binary.ts";
 import { term } from "../base/ids.ts";
+import { type Start, StartsLoader, UNKNOWN } from "../lease/starts.ts";
 import type { Timestamp } from "../lease/timestamp.ts";
-import { type Mark, type Reading, type Start, type TtlClockRecords, UNKNOWN } from "../lease/ttl-clock.ts";
+import type { Mark, Reading, TtlClockRecords } from "../lease/ttl-clock.ts";
 import { decode } from "./records.ts";
 import { KEY_SPACE, type StateStore } from "./state-store.ts";
 
@@ -25,7 +26,8 @@ export class LoadedTimestamps {
   last: Timestamp | undefined;
   reading: SavedReading | undefined;
   readonly marks: Mark[] = [];
-  readonly starts: Map<number, Start> = new Map();
+  /** Run its `place` once the leases are loaded. */
+  readonly starts: StartsLoader = new StartsLoader();
 
   /** Call this in key order. Returns false for other records. Throws `STATE_CORRUPT` or `FORMAT_TOO_NEW`. */
   takes(key: Uint8Array, value: Uint8Array): boolean {
@@ -33,7 +35,7 @@ export class LoadedTimestamps {
     if (key[1] === TIMESTAMP) this.last = decodeTimestamp(value);
     else if (key[1] === READING) this.reading = decodeReading(value);
     else if (key[1] === MARK) this.marks.push(decodeMark(value));
-    else if (key[1] === START) this.starts.set(new ByteReader(key, 2).counter(), decodeStart(value));
+    else if (key[1] === START) this.starts.add(new ByteReader(key, 2).counter(), decodeStart(value));
     else return false;
     return true;
   }

@@ -18,6 +18,8 @@ import {
 } from "./timestamp-records.ts";
 
 const NO_TERM = term(0);
+/** The wall clock and the TTL clock may part by this much between two timestamps, as at an election. */
+const STEP_MS = 2_000;
 /** Grants are numbered from 2^32 on, so that one from before a wrap has no negative number. */
 const FIRST_READING: Reading = {
   term: NO_TERM,
@@ -40,6 +42,7 @@ export class TimestampStore {
   #last: Timestamp | undefined;
   #isCopy = false;
   #isSaved = true;
+  #hasStep = false;
   /** The records of the TTL clock are missing or outdated. They are replaced before their first use. */
   #needsReset: boolean;
 
@@ -49,7 +52,13 @@ export class TimestampStore {
     this.#last = last;
     const saved = reading?.time === last?.time ? reading : undefined;
     this.#isCopy = saved?.isCopy === true;
-    this.ttlClock = new TtlClock(this.#changed, lessor, { reading: saved ?? FIRST_READING, marks, starts });
+    this.ttlClock = new TtlClock(this.#changed, lessor, {
+      reading: saved ?? FIRST_READING,
+      marks,
+      starts: starts.starts,
+    });
+    // A member of version 0.2.0 has revoked their leases.
+    for (const serial of starts.orphans) this.#changed.writeStart(serial, undefined);
     this.#needsReset = saved === undefined;
   }
 
@@ -60,6 +69,16 @@ export class TimestampStore {
   /** The last timestamp is from a snapshot file or a backup. No member has seen it, so only its wall clock tells its age. */
   get isCopy(): boolean {
     return this.#isCopy;
+  }
+
+  /**
+   * Whether the wall clock was set between the last two timestamps. The backups then need the last one, because a recovery
+   * counts from its time. Each step is reported once.
+   */
+  takeStep(): boolean {
+    const hasStep = this.#hasStep;
+    this.#hasStep = false;
+    return hasStep;
   }
 
   /** Call this before each flush. */
@@ -73,7 +92,9 @@ export class TimestampStore {
   }
 
   record(inTerm: Term, timestamp: LoggedTimestamp): void {
+    const before = this.#wallOffset(this.#last);
     this.ttlClock.advance(inTerm, timestamp);
+    this.#hasStep = Math.abs(this.#wallOffset(timestamp) - before) > STEP_MS;
     this.#needsReset = false;
     this.#set({ time: timestamp.time, serial: timestamp.serial, leaseClock: this.#lessor.clock, term: inTerm }, false);
     this.onTimestamp?.();
@@ -102,9 +123,16 @@ export class TimestampStore {
       return;
     }
     this.#needsReset ||= carried === undefined;
-    this.#set(first, true);
-    this.ttlClock.mark(first.serial);
+    // The TTL clock stands at the last timestamp, so the age counts from there. Only newer leases start at the copy's time.
+    const since = this.#needsReset ? first.time : Math.min(first.time, carried!.time);
+    this.#set({ ...first, time: since }, true);
+    this.ttlClock.mark(first.serial, first.time - since);
     this.ttlClock.reading = { ...this.ttlClock.reading, term: NO_TERM };
+  }
+
+  /** NaN without a timestamp. */
+  #wallOffset(timestamp: Pick<Timestamp, "time"> | undefined): number {
+    return (timestamp?.time ?? NaN) - this.ttlClock.reading.ttlClock;
   }
 
   #set(last: Timestamp, isCopy: boolean): void {

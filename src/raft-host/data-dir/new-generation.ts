@@ -102,6 +102,9 @@ export async function restartInPlace<T extends { readonly dir: DataDir; readonly
     base: { ...base, conf: confOf(command) },
     entry: entryAfter(base, command),
   });
+  // The state on the disk has the base's term now. With the old term, its timestamp would not hold after a crash.
+  machine.timestamps.save();
+  await dir.state.flush(base);
   await leaveSeal(dir, machine, clock);
   return { ...sealed, dir, origin: offered(origin), publishedUrls: [] };
 }

@@ -86,6 +86,7 @@ export class RestoredLeases {
       write: (key: Uint8Array, value: Uint8Array): void => void records.set(toHex(key), [key, value]),
       delete: (key: Uint8Array): void => void records.delete(toHex(key)),
     };
+    Array.from(this.#timestamps.starts.place(lessor.lastSlot, (slot) => lessor.at(slot)));
     const timestamps = new TimestampStore(writer, lessor, this.#timestamps);
     timestamps.continueCopy(term, firstTerm, time);
     timestamps.save();

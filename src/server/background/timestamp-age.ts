@@ -34,7 +34,7 @@ export interface TimestampAgeOptions {
   readonly log: Logger;
   readonly electionTimeoutMs: number;
   readonly raftHost: Pick<RaftHost, "id" | "conf" | "soft" | "machine" | "lastIndexAtStart" | "callPeer">;
-  /** The wall clock was set. */
+  /** The last timestamp does not fit this member's wall clock, as after that was set. */
   readonly onStep: () => void;
 }
 
@@ -141,7 +141,10 @@ export class TimestampAge implements RaftHostObserver {
     this.#stepCheck ??= clock.after(STEP_CHECK_MS, () => {
       this.#stepCheck = undefined;
       if (raftHost.machine.lessor.size === 0) return;
-      if (Math.abs(clock.wallNow() - clock.now() - offset) > AGE_ERROR_MS) onStep();
+      // By the timestamp's own time, because the clock may have been set before the timestamp was applied.
+      const { last, ttlClock } = raftHost.machine.timestamps;
+      const wallAgeMs = clock.wallNow() - (last?.time ?? NaN);
+      if (Math.abs(wallAgeMs - this.#own(ttlClock.reading)) > AGE_ERROR_MS) onStep();
       this.#saveIfChanged();
     });
     const next = { term: this.#measured.term, at: Math.ceil(this.#measured.at + offset) };

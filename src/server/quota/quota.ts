@@ -7,7 +7,7 @@ import { quotasOf } from "../../platform/limits.ts";
 import type { Resources } from "../../platform/world.ts";
 import type { RaftHost } from "../../raft-host/raft-host.ts";
 
-/** What a disk in memory has on the heap for the record of a lease, besides its bytes. */
+/** What a disk in memory has on the heap for the record of a lease, or of its start, besides its bytes. */
 const LEASE_OBJECTS_BYTES = 304;
 
 /** What one byte of each kind counts against a quota. */
@@ -74,9 +74,9 @@ export class Quota {
   }
 
   /** All but the keys. */
-  #otherBytes({ lessor }: Source["machine"]): number {
+  #otherBytes({ lessor, timestamps }: Source["machine"]): number {
     const { records, leases, leaseObjects } = this.#weights;
-    const objectBytes = LEASE_OBJECTS_BYTES * lessor.size;
+    const objectBytes = LEASE_OBJECTS_BYTES * (lessor.size + timestamps.ttlClock.ownStarts);
     return records * this.#source.otherRecordBytes + leases * lessor.leaseBytes + leaseObjects * objectBytes;
   }
 

@@ -33,6 +33,8 @@ export interface ExpiryDelayOptions {
   readonly raftHost: Pick<RaftHost, "id" | "conf" | "rejection" | "machine" | "lastIndexAtStart" | "soft">;
   readonly electionTimeoutMs: number;
   readonly leases: Pick<PrimaryLessorService, "handle">;
+  /** `isActive` has become false. */
+  readonly onEnd: () => void;
 }
 
 export class ExpiryDelay implements Delay, RaftHostObserver {
@@ -49,6 +51,11 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
   constructor(options: ExpiryDelayOptions) {
     this.#options = options;
     this.#held = new HeldRequests({ ...options, isLeaderless: () => false }, DELAYED);
+  }
+
+  /** Whether requests for keys must wait. That begins only at the start, or without a leader. */
+  get isActive(): boolean {
+    return this.#waiting !== undefined;
   }
 
   /** Resolves once requests need not wait, or would fail: also if this member has no leader after an election timeout. */
@@ -124,6 +131,7 @@ export class ExpiryDelay implements Delay, RaftHostObserver {
       }
     }
     this.#isAsking = false;
+    if (this.#waiting === undefined) this.#options.onEnd();
   }
 
   #end(): void {

@@ -157,7 +157,7 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
   {
     id: "l-stop-second-key",
     what: "a lease keeps its start, although it was renewed while it had a second key",
-    edits: [{ in: "TtlClock.forget", find: "this.#setStart(serial, UNKNOWN);", replace: "" }],
+    edits: [{ in: "TtlClock.forget", find: "this.#setStart(lease, UNKNOWN);", replace: "" }],
     probe: { kind: "rule", file: UNIT, name: "starts again when it is the only one again" },
   },
   {
@@ -165,6 +165,32 @@ export const LEASE_MUTANTS: readonly Mutant[] = [
     what: "the backups lack a renewal",
     edits: [{ in: "StateMachine.#noteChange", find: " || isRenewal(command)", replace: "" }],
     probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "a recovery counts the age" },
+  },
+  {
+    id: "l-recovery-age",
+    what: "a recovery forgets the time between the last timestamp and the backup",
+    edits: [{ in: "TimestampStore.continueCopy", find: "Math.min(first.time, carried!.time)", replace: "first.time" }],
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/ttl-stops.test.ts",
+      name: "counts from the last timestamp",
+    },
+  },
+  {
+    id: "l-recovery-newer-key",
+    what: "after a recovery, a key that is newer than the last timestamp ends early",
+    edits: [{ in: "TimestampStore.continueCopy", find: "first.time - since", replace: "0" }],
+    probe: {
+      kind: "rule",
+      file: "test/robustness/simulation/ttl-stops.test.ts",
+      name: "counts from the last timestamp",
+    },
+  },
+  {
+    id: "l-ready-while-holding",
+    what: "a spare is ready while the voters hold its calls",
+    edits: [{ in: "ownViewOf", find: "leader === member.id && member.awaitsExpiry", replace: "false" }],
+    probe: { kind: "rule", file: "test/robustness/simulation/ttl-stops.test.ts", name: "none is ready before" },
   },
   {
     id: "l-stop-first-request",

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { randomInt } from "../../../src/base/prng.ts";
 import type { Client } from "../../../src/client/client.ts";
+import { fixedReplica } from "../../../src/embed/fixed-replica.ts";
 import { ANONYMOUS } from "../../../src/protocol/identity.ts";
 import type { Server } from "../../../src/server/server.ts";
 import { SimulatedCluster } from "../../../src/testing/index.ts";
@@ -228,6 +229,16 @@ describe("a member that waits for the deletion of expired keys", () => {
     const success = [{ kind: "range", key, serializable: true }] as const;
     const { result } = await rig.settle(member.handle({ kind: "txn", compare: [], success, failure: [] }, PATIENT));
     expect(result).toMatchObject({ results: [{ count: 1 }] });
+  });
+
+  test("is not ready until then, although it knows its leader", async () => {
+    const { rig, member } = await holding();
+    const replica = fixedReplica(member);
+    const reasons = new Set<string | undefined>();
+    replica.onChange(() => reasons.add(replica.state.reason));
+    rig.cluster.heal();
+    await rig.run(5_000);
+    expect([...reasons].slice(-2)).toEqual([expect.stringContaining("keys that have expired"), undefined]);
   });
 
   test("holds no more requests once it serves, so that a steady load cannot keep its queue alive", async () => {

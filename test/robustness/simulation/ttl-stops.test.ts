@@ -4,10 +4,11 @@
  */
 import { describe, expect, test } from "vitest";
 import { randomInt } from "../../../src/base/prng.ts";
+import { op } from "../../../src/client/txn.ts";
 import { initializeOnce } from "../../../src/concurrency/initialize-once.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { restoreDataDir } from "../../../src/raft-host/data-dir/restore.ts";
-import { withBackup } from "../../support/backup-scenario.ts";
+import { backupsOf, withBackup } from "../../support/backup-scenario.ts";
 import { budget } from "../../support/budget.ts";
 import { seededRandom } from "../../support/random.ts";
 import { listed, type Rig, setUp, THREE } from "../../support/replica-scenario.ts";
@@ -251,6 +252,56 @@ test("a recovery counts the age of the backups, which have the last renewal", as
   expect(await service.left("renewed")).toBeGreaterThan(100);
 });
 
+test("a recovery counts from the last timestamp, but for a newer key from the backup", async () => {
+  const service = await new Service(1, ["a"], true).start();
+  await service.put("code", 600);
+  await service.run(280_000);
+  const [uploads, timestamp] = [backupsOf(service.rig).length, service.raftHost.machine.timestamps.last];
+  await service.put("newer", 600);
+  await service.rig.until(() => backupsOf(service.rig).length > uploads, LIMIT_MS);
+  expect(service.raftHost.machine.timestamps.last).toBe(timestamp);
+  service.rig.wipe("a");
+  await service.run(60_000);
+  await service.recover();
+  expect(await service.left("code")).toBeLessThan(265);
+  expect(await service.left("newer")).toBeGreaterThan(520);
+});
+
+describe.each([
+  { name: "a sole voter", hosts: ["a"], isFull: false },
+  { name: "a sole voter with a full store", hosts: ["a"], isFull: true },
+  { name: "voters, standbys and a spare", hosts: ["a", "b", "c", "d", "e", "f"], isFull: false },
+])("after a crash of $name", ({ hosts, isFull }) => {
+  test("none is ready before the expired keys are deleted", async () => {
+    const rig = setUp(1, withBackup());
+    const { replicas, world } = rig;
+    const quota = isFull ? { quotaBackendBytes: 10_000 } : {};
+    await rig.start(hosts);
+    await rig.until(() => replicas.areReady, LIMIT_MS);
+    const puts = (i: number) => Array.from({ length: 100 }, (_, j) => op.put(`${i}/${j}`, "", { ttl: 60 }));
+    for (let i = 0; i < 25; i++)
+      await world.settle(
+        replicas
+          .get("a")
+          .client.txn()
+          .then(...puts(i))
+          .commit(),
+      );
+    if (isFull) {
+      replicas.kill("a");
+      await rig.start(hosts, quota);
+      await expect(world.settle(replicas.get("a").client.put("more", ""))).rejects.toMatchObject({ code: "NO_SPACE" });
+    }
+    await world.runFor(2_000);
+    for (const host of hosts) replicas.kill(host);
+    await world.runFor(HOUR_MS);
+    await rig.start(hosts, quota);
+    await rig.until(() => hosts.some((host) => replicas.get(host).autopilot.state.isReady), LIMIT_MS);
+    expect(replicas.get(replicas.leader!).autopilot.member!.raftHost.machine.lessor.size).toBe(0);
+    await rig.until(() => replicas.areReady, LIMIT_MS);
+  });
+});
+
 test("the backups have a renewal that follows the checkpoint of another key", async () => {
   const service = await new Service(1, ["a"], true).start();
   await service.put("day", 86_400);
@@ -278,6 +329,45 @@ test("a restore counts the age of the snapshot, and keeps the checkpoint of a ke
   await service.start();
   expect(await service.keys()).toEqual(["day"]);
   expect(Math.abs((await service.left("day")) - (86_400 - 21 * 60))).toBeLessThan(20);
+});
+
+test("a step of the wall clock reaches the backups without a write", async () => {
+  const service = await new Service(1, ["a"], true).start();
+  await service.put("code", 600);
+  await service.run(20_000);
+  service.stepClocks(24 * HOUR_MS);
+  await service.run(7_000);
+  await service.loseDisks();
+  await service.recover();
+  expect(await service.left("code")).toBeGreaterThan(530);
+});
+
+test("a crash right after a clean restart starts no key again, on any voter", async () => {
+  const service = await new Service(1, THREE, true).start();
+  await service.put("code", 280);
+  await service.stop();
+  await service.run(100_000);
+  await service.start();
+  service.crash();
+  await service.start();
+  await service.run(2_000);
+  for (const host of THREE) {
+    const { lessor, timestamps } = service.rig.replicas.get(host).autopilot.member!.raftHost.machine;
+    const { ttlClock } = timestamps;
+    expect(ttlClock.reading.ttlClock - ttlClock.startOf(lessor.at(1)!)!.ttlClock, host).toBeGreaterThan(98_000);
+  }
+});
+
+test("the second leader after a restore starts no key again", async () => {
+  const service = await new Service(1, ["a"], false).start();
+  await service.put("code", 280);
+  await service.run(100_000);
+  await (await service.save())();
+  await service.start();
+  await service.run(2_000);
+  service.crash();
+  await service.start();
+  expect(await service.left("code")).toBeLessThan(185);
 });
 
 test("a step of the wall clocks does not count, in an election or at a later crash", async () => {
@@ -312,15 +402,17 @@ test("a clock that has gone back counts as no time", async () => {
 const LATE_MS = 20_000;
 
 const seeds = Array.from({ length: budget(8, 200) }, (_, index) => index + 1);
-test.each(seeds)("seed %i: nothing ends early, and no key outlives a clean stop", async (seed) => {
+test.each(seeds)("seed %i: no key ends early or late, across stops, crashes and recoveries", async (seed) => {
   const source = seededRandom(seed);
   const random = () => source.next();
   const pick = <T>(from: readonly T[]) => from[randomInt(random, 0, from.length - 1)]!;
   const { hosts, hasBackups } = SETUPS[seed % SETUPS.length]!;
   const service = await new Service(seed, hosts, hasBackups).start();
-  /** By key. `latest` is known only while all stops since the put or the renewal were clean, with right clocks. */
   const keys = new Map<string, { ttlMs: number; earliest: number; latest: number; isRenewable: boolean }>();
-  const forgetLatest = () => keys.forEach((key) => void (key.latest = Infinity));
+  /** A key that is newer than the last timestamp starts again. */
+  const forgetNewest = () => {
+    for (const key of keys.values()) if (key.latest - key.ttlMs > service.now - 1_500) key.latest = Infinity;
+  };
   const night = () => service.run(pick([0, 20_000, 5 * MINUTE_MS, HOUR_MS]));
   let count = 0;
 
@@ -340,18 +432,21 @@ test.each(seeds)("seed %i: nothing ends early, and no key outlives a clean stop"
   };
   const stepClocks = async () => {
     service.stepClocks(pick([-HOUR_MS, 24 * HOUR_MS]));
-    // The leader needs this long to notice. The backups need a write to get a time from the new clock.
+    // The leader needs this long to notice, and to upload a timestamp of the new clock.
     await service.run(7_000);
-    await put();
   };
-  const work = [put, put, renew, stepClocks, () => service.run(randomInt(random, 0, 30_000))];
+  // It brings no timestamp, but a backup that is newer than the last one.
+  const writeLater = async () => {
+    await service.run(pick([1_000, 50_000, 4 * MINUTE_MS]));
+    await service.settle(service.client.put("plain", "", { timeoutMs: LIMIT_MS }));
+  };
+  const work = [put, put, renew, stepClocks, writeLater, writeLater];
 
   const outages = {
     stop: async () => {
       await service.stop();
       await night();
       await service.start();
-      for (const key of keys.values()) key.latest += LATE_MS;
     },
     stopWithWrongClocks: async () => {
       await service.stop();
@@ -360,16 +455,16 @@ test.each(seeds)("seed %i: nothing ends early, and no key outlives a clean stop"
       keys.clear();
     },
     crash: async () => {
+      forgetNewest();
       service.crash();
       await night();
       await service.start();
-      forgetLatest();
     },
     loseDisks: async () => {
+      forgetNewest();
       const restore = hasBackups ? await service.loseDisks() : await service.save();
       await night();
       await (restore === undefined ? service.recover() : restore().then(() => service.start()));
-      forgetLatest();
       for (const key of keys.values()) key.isRenewable = false;
     },
   };
@@ -383,11 +478,15 @@ test.each(seeds)("seed %i: nothing ends early, and no key outlives a clean stop"
     const [kind, outage] = pick(Object.entries(outages));
     await outage();
     await service.run(500);
-    const found = await service.keys();
-    expect(found, kind).toContain(lock);
+    expect(await service.keys(), kind).toContain(lock);
     for (const [name, { earliest, latest }] of keys) {
-      if (found.includes(name)) expect(service.now, `${name} is late after ${kind}`).toBeLessThan(latest + 1_000);
-      else expect(service.now, `${name} is early after ${kind}`).toBeGreaterThanOrEqual(earliest);
+      const lease = (await service.kvs()).find((kv) => kv.keyText() === name)?.lease;
+      // What the leader plans, rounded down to a second.
+      const { ttl = -1 } = lease === undefined ? {} : await service.settle(service.client.lease.timeToLive(lease));
+      const end = service.now + 1_000 * (ttl + 1);
+      expect(end, `${name} is early after ${kind}`).toBeGreaterThanOrEqual(earliest);
+      if (ttl < 0) keys.delete(name);
+      else expect(end, `${name} is late after ${kind}`).toBeLessThan(latest + LATE_MS);
     }
   }
 });

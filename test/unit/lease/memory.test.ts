@@ -7,6 +7,7 @@ import { describe, expect, test } from "vitest";
 import { type LeaseId, leaseId } from "../../../src/base/ids.ts";
 import { Expiry } from "../../../src/lease/expiry.ts";
 import { type Lessor, LessorLoader } from "../../../src/lease/lessor.ts";
+import { StartsLoader } from "../../../src/lease/starts.ts";
 import { retainedBy } from "../../support/memory.ts";
 import { emptyLessor, NO_RECORDS, NONE_DEDICATED, SEED } from "./records.ts";
 
@@ -65,6 +66,19 @@ describe("Lessor.leaseBytes", () => {
     for (const id of lessor.list()) lessor.revoke(id);
     expect(fill(lessor, KEYS, 2).lastSlot).toBe(KEYS / 2);
   });
+});
+
+test("the start of a renewed lease takes a few bytes, also while it is loaded", () => {
+  const lessor = fill(emptyLessor(), KEYS, 1);
+  const { value, bytes } = retainedBy(() => {
+    const loader = new StartsLoader();
+    for (let serial = 1; serial <= KEYS; serial++)
+      loader.add(serial, { ttlClock: 2 ** 33 + serial, leaseClock: serial });
+    Array.from(loader.place(lessor.lastSlot, (slot) => lessor.at(slot)));
+    return loader;
+  });
+  expect(value.starts.get(KEYS)).toEqual({ ttlClock: 2 ** 33 + KEYS, leaseClock: KEYS });
+  expect(bytes / KEYS).toBeLessThan(32);
 });
 
 describe("LessorLoader", () => {

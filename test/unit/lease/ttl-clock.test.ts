@@ -2,6 +2,7 @@ import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { leaseId, term } from "../../../src/base/ids.ts";
 import { LessorLoader } from "../../../src/lease/lessor.ts";
+import { Starts } from "../../../src/lease/starts.ts";
 import { type Mark, TtlClock } from "../../../src/lease/ttl-clock.ts";
 import { testSeed } from "../../support/seed.ts";
 
@@ -16,7 +17,7 @@ function setUp(lastSerial = 0) {
     writeStart() {},
   };
   const reading = { term: term(1), offsetMs: 0, ttlClock: 0, termStart: 0, serial: 0, grant: 0 };
-  const clock = new TtlClock(records, lessor, { reading, marks: [], starts: new Map() });
+  const clock = new TtlClock(records, lessor, { reading, marks: [], starts: new Starts() });
   let ids = 0n;
   return {
     lessor,
@@ -62,4 +63,14 @@ test.for([0, 5_000])("a key that is written each second leaves few marks beside 
   }
   expect(most).toBeLessThanOrEqual(3 + 2 * Math.ceil(others / 500) + 2);
   expect(old.filter((lease) => clock.startOf(lease)!.ttlClock !== 1_000)).toEqual([]);
+});
+
+test("the mark of a copy whose time is ahead delays no lease beyond the next timestamp", () => {
+  const { lessor, clock, saved, grant, stamp } = setUp();
+  const copied = grant();
+  clock.mark(lessor.counters.lastSerial, 3_600_000);
+  const later = grant();
+  stamp(5_000);
+  expect([copied, later].map((lease) => clock.startOf(lease)!.ttlClock)).toEqual([5_000, 5_000]);
+  expect([...saved.keys()]).toEqual([5]);
 });

@@ -87,6 +87,7 @@ export function member(changes: Partial<RunningMember> = {}): RunningMember {
     isUploadingSeal: false,
     isUploadingLate: false,
     hasLedLast: false,
+    awaitsExpiry: false,
     isConnectedTo: () => false,
     hasPersistedRemovalOf: () => false,
     ...changes,

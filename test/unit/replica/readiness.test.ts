@@ -35,6 +35,12 @@ test("a spare that was ready stays ready when a later plan does not name it", ()
   expect(nextReadiness(before, ...given(SPARE)).state.isReady).toBe(true);
 });
 
+test("a replica does not become ready while its calls wait for expired keys, but stays ready", () => {
+  const holding = given({ member: member({ awaitsExpiry: true }) });
+  expect(nextReadiness(undefined, ...holding).state.reason).toContain("keys that have expired");
+  expect(nextReadiness(nextReadiness(undefined, ...given({})), ...holding).state.isReady).toBe(true);
+});
+
 test("a spare that has failed is not ready while it stops", () => {
   const state = failed(SPARE.state, new StoreError("DISK_FAILED"));
   const stopping = given({ ...SPARE, ...planned({ settled: [SPARE_ID] }), state });

@@ -19,7 +19,7 @@ const LEAST: Report = {
 const member = { id: memberId(2), name: "b", peerUrls: ["ws://b:1"], clientUrls: ["ws://b:2"], isLearner: true };
 const ROOM = { capacity: { diskBytes: 33, memoryBytes: 34, heapBytes: 37, isDiskInMemory: true }, isDiskFull: true };
 const ROLLBACK = { hasPassedRollbackCheck: true, rolledBackTo: 40 };
-type FullView = Required<Omit<NonNullable<Report["view"]>, keyof typeof ROLLBACK | "hasLedLast">>;
+type FullView = Required<Omit<NonNullable<Report["view"]>, keyof typeof ROLLBACK | "hasLedLast" | "awaitsExpiry">>;
 /** The type makes a new field fail to compile until it is here. Neighbours differ, so that a swap changes the bytes. */
 const FULL: Required<Omit<Report, keyof typeof ROOM | "retriesReads">> & { readonly view: FullView } = {
   ...LEAST,
@@ -98,6 +98,7 @@ const REPORTS: Readonly<Record<string, Report>> = {
   },
   rollback: { ...FULL, view: { ...FULL.view, ...ROLLBACK } },
   "former leader": { ...FULL, view: { ...FULL.view, hasLedLast: true } },
+  expiry: { ...FULL, view: { ...FULL.view, awaitsExpiry: true } },
   "retries reads": { ...LEAST, retriesReads: true },
   "only a memory limit": { ...LEAST, capacity: { memoryBytes: 34 } },
   write: {
@@ -117,7 +118,7 @@ test("golden bytes of a report", () => {
 const LONGEST: Report = {
   ...REPORTS.write!,
   retriesReads: true,
-  view: { ...REPORTS.write!.view!, ...ROLLBACK, hasLedLast: true },
+  view: { ...REPORTS.write!.view!, ...ROLLBACK, hasLedLast: true, awaitsExpiry: true },
 };
 
 /** The longest report, with more fields in the tuple that these indexes lead to. */

@@ -88,7 +88,9 @@ function withStarts() {
 /** For how long each lease has run at the last timestamp. */
 function agesOf({ machine }: Member) {
   const { ttlClock } = machine.timestamps;
-  return [1, 2].map((serial) => ttlClock.reading.ttlClock - ttlClock.startOf({ serial })!.ttlClock);
+  return [...machine.lessor.leases()]
+    .sort((a, b) => a.serial - b.serial)
+    .map((lease) => ttlClock.reading.ttlClock - ttlClock.startOf(lease)!.ttlClock);
 }
 
 test("the starts of leases survive a restart, and an election", () => {
@@ -96,6 +98,20 @@ test("the starts of leases survive a restart, and an election", () => {
   member.reload();
   elect(member, 2);
   expect(agesOf(member)).toEqual([-1_000, 20_000]);
+});
+
+test("the start of a revoked lease passes to no other lease, and one that has lost its lease is deleted", () => {
+  const member = withStarts();
+  const startKey = Uint8Array.of(6, 7, 0, 0, 0, 0, 0, 0, 0, 1);
+  const start = member.flushed().read(startKey)!;
+  member.apply({ kind: "leaseRevoke", id: member.machine.lessor.at(1)!.id });
+  member.apply(put("third", "", { ttl: 60 }));
+  expect(member.machine.timestamps.ttlClock.startOf(member.machine.lessor.at(1)!)).toBeUndefined();
+  // Version 0.2.0 leaves the record behind.
+  const state = member.flushed();
+  state.write(startKey, start);
+  const loaded = new Member(state, member.machine.applied.index);
+  expect([loaded.machine.timestamps.ttlClock.ownStarts, loaded.flushed().read(startKey)]).toEqual([0, undefined]);
 });
 
 test("a timestamp of version 0.2.0 starts all leases again, because its leader names only some renewals", () => {
