@@ -2,6 +2,7 @@
  * The long results of one client connection. They are sent in pages, one result after the other. If too many wait, a
  * further read drops its result, waits in line, and starts over. A rejected read could lose to other callers forever.
  */
+import { nextInLine } from "../../base/adaptive-lifo.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { bytesIn, isLong } from "../../protocol/paged-results.ts";
@@ -26,6 +27,8 @@ export interface PagedResponsesOptions {
 export interface RepeatableRead {
   /** Undefined if the request is no read, or if its result cannot be long. */
   readonly restart: (() => void) | undefined;
+  /** See `nextInLine`. */
+  readonly lateAt: number | undefined;
   reject(error: unknown): void;
 }
 
@@ -74,11 +77,19 @@ export class PagedResponses {
     return true;
   }
 
-  send(call: number, { header, result }: Response, isRepeatable: boolean): void {
+  /** Ends a read that waits in line, because its caller has given up. */
+  leave(read: RepeatableRead): void {
+    if (!this.#line.delete(read)) return;
+    read.reject(new StoreError("CANCELLED"));
+    this.#advanceLine();
+  }
+
+  send(call: number, { header, result }: Response, isRepeatable: boolean, lateAt: number | undefined): void {
     const { connection, account, respond } = this.#options;
     const queued: Queued = {
       result,
       isRepeatable,
+      lateAt,
       bytes: bytesIn(result),
       cost: resultCost(result),
       sendPage: (list, page) => connection.send(pageFrame(call, list, page), () => page.free()),
@@ -102,24 +113,27 @@ export class PagedResponses {
 
   cancel(call: number): void {
     const queued = this.#queued.get(call);
-    if (queued === undefined) return;
-    this.#remove(call, queued);
-    this.#window.drop(queued);
+    if (queued !== undefined) this.#drop([[call, queued]]);
   }
 
   /** The connection is about to close, so no more credit will arrive. The client repeats its reads elsewhere. */
   flush(): void {
-    for (const [call, { isRepeatable }] of [...this.#queued].reverse()) if (isRepeatable) this.cancel(call);
+    this.#drop([...this.#queued].filter(([, { isRepeatable }]) => isRepeatable));
     this.#window.flush();
   }
 
   /** The connection has ended. */
   close(): void {
-    // The newest goes first, so that the window begins no other result.
-    for (const call of [...this.#queued.keys()].reverse()) this.cancel(call);
+    this.#drop([...this.#queued]);
     const waiting = [...this.#line.keys()];
     this.#line.clear();
     for (const read of waiting) read.reject(new StoreError("CANCELLED"));
+  }
+
+  /** All at once, so that the window begins none of them. */
+  #drop(results: readonly (readonly [call: number, Queued])[]): void {
+    for (const [call, queued] of results) this.#remove(call, queued);
+    this.#window.drop(results.map(([, queued]) => queued));
   }
 
   #remove(call: number, { bytes, cost }: Queued): void {
@@ -138,11 +152,12 @@ export class PagedResponses {
   #advanceLine(): void {
     if (this.#line.size === 0) return;
     this.#options.clock.defer(() => {
-      const [first] = this.#line;
-      if (first === undefined || this.#restarted !== undefined || !this.#hasRoom(first[1])) return;
-      [this.#restarted] = first;
-      this.#line.delete(first[0]);
-      first[0].restart!();
+      if (this.#restarted !== undefined || !this.#hasRoom(0)) return;
+      const next = nextInLine(this.#line.keys(), this.#options.clock.now());
+      if (next === undefined || !this.#hasRoom(this.#line.get(next)!)) return;
+      this.#restarted = next;
+      this.#line.delete(next);
+      next.restart!();
     });
   }
 }

@@ -1,6 +1,7 @@
 /** The member's end of the port to the application's thread (port-messages.ts). */
 
 import { Cancellation, onceAborted } from "../../base/abort.ts";
+import { lateAfter } from "../../base/adaptive-lifo.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { MemberId } from "../../base/ids.ts";
 import { NumberMap } from "../../base/number-map.ts";
@@ -147,9 +148,11 @@ export class PortListener {
       const request = decodeRequest(body);
       const signal = kind !== "other" || ruleOf(request, "waits") ? new Cancellation() : undefined;
       if (signal !== undefined) cancellable.set(number, signal);
+      const lateAt = kind === "other" ? Infinity : lateAfter(this.#member.clock.now(), timeoutMs);
       const response = await this.#member.handle(request, { timeoutMs, operation, signal }, identity);
       const { header, result } = response;
-      if (kind !== "other" && bytesIn(result) > UNSPLIT_BYTES_MAX) await this.#sendInParts(message, response, signal!);
+      if (kind !== "other" && bytesIn(result) > UNSPLIT_BYTES_MAX)
+        await this.#sendInParts(message, response, signal!, lateAt);
       else if (isLong(result)) {
         // The result of a write never waits. It has pages only so that the application can decode it in slices.
         const finish = (rest: Result): void => this.#respond(message, { header, result: rest });
@@ -173,16 +176,21 @@ export class PortListener {
   }
 
   /** Rejects if the caller gives up first. The rest of the result then takes no memory, and delays no other. */
-  async #sendInParts(call: CallMessage, { header, result }: Response, signal: Cancellation): Promise<void> {
+  async #sendInParts(
+    call: CallMessage,
+    { header, result }: Response,
+    signal: Cancellation,
+    lateAt: number,
+  ): Promise<void> {
     if (signal.aborted) throw signal.reason;
     const kind = call[6];
     const release = this.#member.retain(result);
     const size = release === undefined ? "small" : "large";
     const name = kind === "lock read" ? "lock" : size;
     const rest = Promise.withResolvers<Result>();
-    const transfer: ResultTransfer = { result, sendPage: this.#pageSender(call, name), finish: rest.resolve };
+    const transfer: ResultTransfer = { result, lateAt, sendPage: this.#pageSender(call, name), finish: rest.resolve };
     onceAborted(signal, () => {
-      this.#results[name].drop(transfer);
+      this.#results[name].drop([transfer]);
       rest.reject(signal.reason);
     });
     try {

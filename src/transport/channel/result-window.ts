@@ -3,6 +3,7 @@
  * (docs/internals/design/memory.md#large-reads). Both deliver in order. So the pages of a result cross within a window,
  * and another response waits behind no more than that. The response follows without its key-values.
  */
+import { nextInLine } from "../../base/adaptive-lifo.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { listsOf, pagesIn, withKeyValues } from "../../protocol/paged-results.ts";
 import type { Page } from "../../protocol/pages.ts";
@@ -11,6 +12,8 @@ import type { Result } from "../../protocol/responses.ts";
 /** One result on its way. */
 export interface ResultTransfer {
   readonly result: Result;
+  /** For a read: see `nextInLine`. */
+  readonly lateAt?: number | undefined;
   /** `list` is the index in `listsOf`. The callee owns the page. */
   sendPage(list: number, page: Page): void;
   /** Called after the last page, with the result without its key-values. */
@@ -18,6 +21,14 @@ export interface ResultTransfer {
 }
 
 type ListPage = readonly [list: number, page: Page];
+
+interface Sending {
+  readonly transfer: ResultTransfer;
+  readonly pages: Iterator<ListPage, undefined>;
+  /** A page that did not fit. */
+  next?: ListPage | undefined;
+}
+
 /** Some pages are written only when they are sent, so a whole window at once would block the event loop. */
 const BYTES_PER_ITERATION = 512 << 10;
 
@@ -25,8 +36,9 @@ const BYTES_PER_ITERATION = 512 << 10;
 export class ResultWindow {
   readonly #bytes: number;
   readonly #clock: Clock;
-  /** Oldest first. `next` is a page that did not fit. */
-  readonly #queue = new Map<ResultTransfer, { pages: Iterator<ListPage, undefined>; next?: ListPage | undefined }>();
+  /** The results that have not begun, oldest first. */
+  readonly #queue = new Set<ResultTransfer>();
+  #current: Sending | undefined;
   #bytesOfIteration = 0;
   /** The bytes for which no credit has come back. */
   usedBytes: number = 0;
@@ -37,13 +49,16 @@ export class ResultWindow {
   }
 
   send(transfer: ResultTransfer): void {
-    this.#queue.set(transfer, { pages: pagesOfAll(transfer.result) });
+    this.#queue.add(transfer);
     this.#sendNext();
   }
 
-  /** Forgets a result that is not finished. Its pages that are on their way still get credit. */
-  drop(transfer: ResultTransfer): void {
-    this.#queue.delete(transfer);
+  /** Forgets results that are not finished. Their pages that are on their way still get credit. */
+  drop(transfers: readonly ResultTransfer[]): void {
+    for (const transfer of transfers) {
+      this.#queue.delete(transfer);
+      if (transfer === this.#current?.transfer) this.#current = undefined;
+    }
     this.#sendNext();
   }
 
@@ -63,7 +78,8 @@ export class ResultWindow {
   }
 
   #sendNext(windowBytes: number = this.#bytes): void {
-    for (const [transfer, state] of this.#queue) {
+    for (let state: Sending | undefined; (state = this.#current ??= this.#begin()) !== undefined;) {
+      const { transfer } = state;
       while ((state.next ??= state.pages.next().value) !== undefined) {
         const [list, page] = state.next;
         // The receiver may keep the credit for a quarter of the window, so a large page must not wait for all of it.
@@ -75,9 +91,16 @@ export class ResultWindow {
         this.usedBytes += page.size;
         transfer.sendPage(list, page);
       }
-      this.#queue.delete(transfer);
+      if (this.#current === state) this.#current = undefined;
       transfer.finish(withKeyValues(transfer.result));
     }
+  }
+
+  #begin(): Sending | undefined {
+    const transfer = this.#queue.size === 0 ? undefined : nextInLine(this.#queue, this.#clock.now());
+    if (transfer === undefined) return undefined;
+    this.#queue.delete(transfer);
+    return { transfer, pages: pagesOfAll(transfer.result) };
   }
 }
 

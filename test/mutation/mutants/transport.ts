@@ -64,6 +64,13 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     "transport/long-results",
   ),
   reads(
+    "overload-in-order",
+    "in an overload, each read starts just before its deadline",
+    { in: "nextInLine", find: "now < (each.lateAt ?? Infinity)", replace: "true" },
+    "more reads arrive than the link carries",
+    "transport/long-results",
+  ),
+  reads(
     "frame-holds-more",
     "a frame that waits holds several times the memory that it counts",
     { in: "SocketSession.#respond", find: "2 * bytes.length < bytes.buffer.byteLength", replace: "false" },

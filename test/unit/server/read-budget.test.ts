@@ -100,6 +100,21 @@ test("the oldest read never starts over because of younger ones", async () => {
   expect(requests.map((request) => starts.filter((each) => each === request).length)).toEqual([1, 2, 2, 2, 2, 2]);
 });
 
+test("if more reads arrive than can be sent, most of what can be sent is in time", async () => {
+  const { world, reads, read } = setUp();
+  const [timeoutMs, sendMs] = [5_000, 300];
+  const inTime: number[] = [];
+  for (let i = 0; i < 120; i++, await world.runFor(200)) {
+    const deadline = world.clock.now() + timeoutMs;
+    const send = (result: ReadResult) => {
+      world.clock.after(sendMs, reads.retain(result)!);
+      if (world.clock.now() + sendMs <= deadline) inTime.push(i);
+    };
+    read(first(KEYS), timeoutMs).then(send, () => {});
+  }
+  expect(inTime.filter((i) => i >= 70 && i < 100).length).toBeGreaterThanOrEqual(18);
+});
+
 test("a wait ends at the deadline, by the signal, and when the member stops", async () => {
   const { world, reads, read, fill } = setUp();
   const release = await fill();

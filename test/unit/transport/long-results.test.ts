@@ -124,6 +124,26 @@ describe("over a WebSocket", () => {
     expect(reads).toBeGreaterThan(finished.length);
   });
 
+  test("if more reads arrive than the link carries, most of what it carries returns", async () => {
+    const result = { ...HUGE, kvs: HUGE.kvs.slice(0, 600) };
+    const { rig, channel } = await open({
+      rejectBacklogBytes: PAGE_WINDOW_BYTES,
+      handle: async () => responseOf(result),
+    });
+    const read = (ms: number) =>
+      channel.call(GET, { timeoutMs: ms }).then(
+        () => 1,
+        () => 0,
+      );
+    const startedAt = rig.world.clock.now();
+    await rig.settle(Promise.all([timeoutMs, timeoutMs, timeoutMs].map(read)));
+    const eachMs = (rig.world.clock.now() - startedAt) / 3;
+    const calls = [];
+    for (; calls.length < 80; await rig.world.runFor(eachMs / 2)) calls.push(read(Math.ceil(8 * eachMs)));
+    const returned = await rig.settle(Promise.all(calls));
+    expect(returned.slice(40, 70).reduce((a, b) => a + b)).toBeGreaterThanOrEqual(10);
+  });
+
   test("a cancelled result stops, and frees the window for the next", async () => {
     const { rig, call, pageBytes } = await open();
     const controller = new AbortController();
@@ -212,6 +232,24 @@ test("a window fills over several iterations of the event loop", async () => {
   expect(window.usedBytes).toBeLessThan(PAGE_WINDOW_BYTES / 3);
   await world.runFor(10);
   expect(window.usedBytes / PAGE_WINDOW_BYTES).toBeCloseTo(1, 1);
+});
+
+test("a window sends the newest result first while the oldest is late, and interrupts none", async () => {
+  const world = new SimulatedWorld({ seed: 1 });
+  const window = new ResultWindow(20_000, world.clock);
+  const finished: string[] = [];
+  const send = (name: string, lateInMs: number) =>
+    window.send({
+      result: { ...HUGE, kvs: HUGE.kvs.slice(0, 20) },
+      lateAt: world.clock.now() + lateInMs,
+      sendPage: (_, { size }) => void world.clock.after(100, () => window.release(size)),
+      finish: () => finished.push(name),
+    });
+  for (const name of ["begun", "late", "late too"]) send(name, 50);
+  await world.runFor(60);
+  send("new", 10_000);
+  await world.runFor(5_000);
+  expect(finished).toEqual(["begun", "new", "late too", "late"]);
 });
 
 describe("the decoder of a connection", () => {
