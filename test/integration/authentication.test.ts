@@ -10,6 +10,7 @@ import { Node } from "../../src/embed/node.ts";
 import type { NodeOptions } from "../../src/embed/options.ts";
 import { bcryptPasswords } from "../../src/platform/node/passwords.ts";
 import type { AuthRequest } from "../../src/protocol/requests.ts";
+import { temporaryDir } from "../support/directory.ts";
 import { jwtKeyFile, signed, tokenOf } from "../support/jwt.ts";
 import { openClient, openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
@@ -274,6 +275,21 @@ test("a learner reports its status to clients with a password or a token", async
     await using client = await connect({ endpoints: [voter.clientUrl!], timeoutMs: 20_000, ...login });
     expect((await client.status(learner.clientUrl!)).isLearner).toBe(true);
   }
+});
+
+test("a first cluster secret ends the tokens that the key on a disk has signed", async () => {
+  const dir = temporaryDir();
+  const first = await openWithAuth({ dir });
+  const { result } = await first.client().request({ kind: "authenticate", name: "root", password: "root" });
+  await first.close();
+  const statuses = [];
+  for (const secret of [undefined, "a new secret"]) {
+    await using again = await openNode({ dir, secret });
+    const url = `${again.clientUrl!.replace("ws:", "http:")}/v3/kv/range`;
+    const headers = { authorization: result.token, connection: "close" };
+    statuses.push((await fetch(url, { method: "POST", headers, body: '{"key":"YQ=="}' })).status);
+  }
+  expect(statuses).toEqual([200, 401]);
 });
 
 test("a token outlasts the member in memory that has signed it", async () => {
