@@ -452,7 +452,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
   reads(
     "no-wake",
     "reads wait on although the results before them are sent",
-    { in: "ReadBudget.retain", find: "this.#wakeOldest()", replace: "undefined" },
+    { in: "ReadBudget.retain", find: "this.#wakeNext()", replace: "undefined" },
     "waits without a result",
   ),
   reads(

@@ -10,6 +10,7 @@ import { exponentialBackoff } from "../../../base/backoff.ts";
 import { badConfig, messageOf, StoreError } from "../../../base/errors.ts";
 import type { BackupTarget } from "../../backup-target.ts";
 import { type Clock, pauseAwareTimeout, type Timer } from "../../clock.ts";
+import { hedged } from "../../hedge.ts";
 
 /** The smallest part that S3 allows. R2 needs equal parts, and Google multiples of 256 KiB. One is in memory at a time. */
 const PART_BYTES = 5 << 20;
@@ -223,8 +224,9 @@ class Sender {
     const store = this.#store;
     const begun = this.#clock.now();
     const waitMs = SILENCE_MS + bodyBytes * this.#msPerByte;
+    const waitsMs = Array.from({ length: COPIES_MAX }, (_, copy) => exponentialBackoff(waitMs, copy));
     try {
-      return await hedged(this.#clock, waitMs, signal, (own) => this.#authenticated(request, own));
+      return await hedged(this.#clock, waitsMs, signal, (own) => this.#authenticated(request, own));
     } finally {
       const elapsedMs = this.#clock.now() - begun;
       // Copies would make a slow link slower still.
@@ -252,42 +254,6 @@ class Sender {
     const second = this.#store;
     return request(second, signal).catch((error) => withoutCredentials(second, error));
   }
-}
-
-/**
- * Hedges a request: while it gets no response, sends copies, each after twice the wait. The original stays open, because
- * the store may only be slow. The error of a copy does not count, because the original may have caused it.
- */
-function hedged<T>(
-  clock: Clock,
-  waitMs: number,
-  signal: AbortSignal,
-  send: (signal: AbortSignal) => Promise<T>,
-): Promise<T> {
-  const open = new Set<AbortController>();
-  let timer: Timer | undefined;
-  const first = new Promise<T>((resolve, reject) => {
-    const sendCopy = (copy: number): void => {
-      const own = new AbortController();
-      open.add(own);
-      send(AbortSignal.any([signal, own.signal])).then(
-        (response) => {
-          // The winner may have a body that is still to be read.
-          open.delete(own);
-          resolve(response);
-        },
-        (error) => copy === 0 && reject(error),
-      );
-      if (copy < COPIES_MAX)
-        timer = pauseAwareTimeout(clock, exponentialBackoff(waitMs, copy), () => sendCopy(copy + 1));
-    };
-    sendCopy(0);
-  });
-  // The libraries ignore the signal while they fetch credentials.
-  return unlessAborted(first, signal, () => signal.reason).finally(() => {
-    timer?.cancel();
-    for (const loser of open) loser.abort();
-  });
 }
 
 async function withoutCredentials(store: ObjectStore, error: NodeJS.ErrnoException): Promise<never> {
