@@ -218,7 +218,7 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
   job(
     "job-revoked-late",
     "close() revokes the lease of a function that outlasts its wait",
-    { in: "OpenSessions.#abandonJobs", find: "job.abort()", replace: "job.discard?.()" },
+    { in: "OpenSessions.#abandonJobs", find: "of locks) job.abort()", replace: "of locks) job.discard?.()" },
     "stops waiting in time after.*close",
   ),
   job(
