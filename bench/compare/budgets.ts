@@ -7,10 +7,11 @@ import { keysCase } from "./growth.ts";
 import { IDLE_CASES } from "./idle.ts";
 import { BULLMQ, COUNTER_CASES, GROUP_CASES, JOBS_CASES, LONE_CASES, STM } from "./jobs.ts";
 import { SERVING } from "./kubernetes.ts";
-import { LARGE_RANGE_CASES } from "./large-range.ts";
+import { FIRST_TEN, LARGE_RANGE_CASES, LAST_TEN } from "./large-range.ts";
 import { LAST_WATCHER, PREFIX_CASES } from "./loads.ts";
 import { DISTANCE_CASES, FEW_WAITERS, LOCK_CASES, PLAIN_PUTS, TTL_CASES, waitersCase } from "./locks.ts";
 import { MEMORY_CASE } from "./memory.ts";
+import { FLEXIBLE, RATE_CASES } from "./rate-limits.ts";
 
 export interface Verdict {
   readonly budget: string;
@@ -66,6 +67,14 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
   }
   for (const name of LARGE_RANGE_CASES) {
     add(`large range, ${name}: time`, ratio("large-range", name, "meanMs"), "x etcd", "<=", 0.01);
+  }
+  const [lastTen, firstTen] = [LAST_TEN, FIRST_TEN].map((name) => of("quorate", "large-range", name, "meanMs"));
+  add(`large range, ${LAST_TEN}: time`, divided(lastTen, firstTen), `x ${FIRST_TEN}`, "<=", 2);
+  for (const [{ of: name }, bound] of [
+    [RATE_CASES.flood, 0.5],
+    [RATE_CASES.floods, 1],
+  ] as const) {
+    add(`rateLimit, ${name}: CPU time`, ratio("rate-limit", name, "cpuMsPerOp", FLEXIBLE), "x Redis", "<=", bound);
   }
   for (const [{ of: name }, bound] of [
     [LOCK_CASES.alone, 1],

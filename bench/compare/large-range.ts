@@ -1,8 +1,8 @@
 /**
- * The first key and the count of one large range, as the head of a queue or the first page of a list needs them. One
- * client sends one request at a time, so the results are latencies.
+ * The first keys, the last keys and the count of one large range, as the head of a queue or the end of a log needs them.
+ * One client sends one request at a time, so the results are latencies.
  */
-import { type Client, connect, op } from "../../src/index.ts";
+import { type Client, connect, type GetOptions, op } from "../../src/index.ts";
 import { type Cluster, stopAll } from "./cluster.ts";
 import type { Benchmark, Comparison } from "./comparison.ts";
 
@@ -14,7 +14,17 @@ const CALL = { timeoutMs: 120_000 };
 /** Only for the estimate of the duration. */
 const FILL_PER_SECOND = 20_000;
 
-export const LARGE_RANGE_CASES = ["limit: 1", "countOnly", "limit: 1, behind deleted keys"] as const;
+export const [FIRST_TEN, LAST_TEN] = ["the first ten", "the last ten"];
+/** It comes last, because it deletes the keys. */
+const BEHIND_DELETED = "limit: 1, behind deleted keys";
+const OPTIONS: Readonly<Record<string, GetOptions>> = {
+  "limit: 1": { limit: 1 },
+  countOnly: { countOnly: true },
+  [FIRST_TEN]: { limit: 10 },
+  [LAST_TEN]: { limit: 10, sort: { order: "descend" } },
+  [BEHIND_DELETED]: { limit: 1 },
+};
+export const LARGE_RANGE_CASES: readonly string[] = Object.keys(OPTIONS);
 
 const keyOf = (i: number): string => `${PREFIX}${String(i).padStart(9, "0")}`;
 
@@ -47,14 +57,14 @@ async function meanMs(seconds: number, call: () => Promise<void>): Promise<numbe
 async function measure(comparison: Comparison, clients: ReadonlyMap<string, Client>, keys: number): Promise<void> {
   const { sizes, progress } = comparison;
   for (const of of LARGE_RANGE_CASES) {
-    const isBehindDeleted = of === "limit: 1, behind deleted keys";
+    const isBehindDeleted = of === BEHIND_DELETED;
     for (const client of isBehindDeleted ? clients.values() : []) {
       await client.put(keyOf(keys), "job", CALL);
       for (let from = 0; from < keys; from += 10_000) {
         await client.delete(keyOf(from), { ...CALL, rangeEnd: keyOf(Math.min(keys, from + 10_000)) });
       }
     }
-    const options = { ...CALL, prefix: true, ...(of === "countOnly" ? { countOnly: true } : { limit: 1 }) };
+    const options = { ...CALL, prefix: true, ...OPTIONS[of] };
     for (let round = 1; round <= sizes.rounds; round++) {
       for (const [name, client] of clients) {
         const ms = await meanMs(sizes.seconds, async () => {
@@ -70,7 +80,7 @@ async function measure(comparison: Comparison, clients: ReadonlyMap<string, Clie
 
 export const largeRange: Benchmark = {
   name: "large-range",
-  title: "the first key and the count of the largest range of --keys",
+  title: "the first keys, the last keys and the count of the largest range of --keys",
   columns: [{ metric: "meanMs", title: "mean ms" }],
   seconds: ({ sizes, contenders }) =>
     contenders.length *

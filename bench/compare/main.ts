@@ -37,6 +37,7 @@ import { loadBenchmarks } from "./loads.ts";
 import { lockBenchmarks } from "./locks.ts";
 import { memory } from "./memory.ts";
 import { baseline, encrypted, QUORATE } from "./quorate.ts";
+import { rateLimits } from "./rate-limits.ts";
 import { report } from "./report.ts";
 import { start } from "./start.ts";
 
@@ -44,6 +45,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
   ...lockBenchmarks,
   ...jobBenchmarks,
+  rateLimits,
   follower,
   kubernetes,
   coldStart,

@@ -5,9 +5,10 @@ import type { Verdict } from "./budgets.ts";
 import { type Benchmark, type Comparison, ratios, summary } from "./comparison.ts";
 import { BULLMQ, STM } from "./jobs.ts";
 import { PLAIN_PUTS } from "./locks.ts";
+import { FLEXIBLE } from "./rate-limits.ts";
 
 /** The contenders that quorate is compared with, if they take part. */
-const BASES = ["etcd", "baseline", PLAIN_PUTS, BULLMQ, STM];
+const BASES = ["etcd", "baseline", PLAIN_PUTS, BULLMQ, STM, FLEXIBLE];
 /** Above this spread, the medians of so few rounds are unreliable. */
 const SPREAD_SHOWN = 0.1;
 
