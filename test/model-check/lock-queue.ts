@@ -482,6 +482,7 @@ class LiveProgram implements Live<ToProgram, View> {
           closed: new AbortController().signal,
           sessions: new OpenSessions(clock),
           isFallingBack: () => isOnEtcd,
+          observeRequests() {},
           warn: () => {},
           warnOnce: () => {},
           shardMetrics: () => ({ held: 0, failedRuns: 0 }),

@@ -221,6 +221,7 @@ class LiveClient implements Live<ToClient, ClientState> {
           prefix: EMPTY,
           closed: new AbortController().signal,
           isFallingBack: () => isEtcd,
+          observeRequests() {},
           canFailOver: () => true,
           warn: () => {},
           warnOnce: () => {},

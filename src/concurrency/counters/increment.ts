@@ -6,7 +6,7 @@ import { check, extended, integer, type Schema } from "../../base/validate.ts";
 import { bytesOf, CALL, type RequestOptions } from "../../client/kv.ts";
 import type { ClientView } from "../../client/namespace.ts";
 import { clientSchema } from "../call-context.ts";
-import { invalidValue, type StateFormat, type Step, update } from "./shared-update.ts";
+import { type StateFormat, type Step, update } from "./shared-update.ts";
 
 /** Options of `increment`. */
 export interface IncrementOptions extends RequestOptions {
@@ -18,13 +18,13 @@ const OPTIONS: Schema<IncrementOptions> = extended(CALL, { by: integer });
 
 const COUNTER: StateFormat<number> = {
   name: "increment",
-  decode(kv) {
-    if (kv === undefined) return 0;
-    const text = decodeUtf8(kv.value);
-    if (/^-?\d+$/.test(text) && Number.isSafeInteger(Number(text))) return Number(text);
-    throw invalidValue(kv, "a counter is a safe integer in decimal digits");
+  invalid: "a counter is a safe integer in decimal digits",
+  decode(value) {
+    if (value === undefined) return 0;
+    const text = decodeUtf8(value);
+    return /^-?\d+$/.test(text) && Number.isSafeInteger(Number(text)) ? Number(text) : undefined;
   },
-  encode: (count, replaced) => ({ value: encodeUtf8(String(count)), ignoreLease: replaced !== undefined }),
+  encode: (count, exists) => ({ value: encodeUtf8(String(count)), ignoreLease: exists }),
 };
 
 /**

@@ -1,32 +1,37 @@
 /**
  * Read-modify-write of one key, for counters and rate limits. A client's calls for a key form batches, and each batch
- * takes one read and one compare-and-swap. So callers in one process never conflict with each other.
+ * takes one compare-and-swap. So callers in one process never conflict with each other.
  */
 
 import { Cancellation } from "../../base/abort.ts";
-import { toByteString } from "../../base/bytes.ts";
+import { compareBytes, toByteString } from "../../base/bytes.ts";
 import { forCaller, StoreError } from "../../base/errors.ts";
 import { quoted } from "../../base/printable.ts";
-import type { RequestOptions } from "../../client/kv.ts";
+import type { RequestOptions, SendOptions } from "../../client/kv.ts";
 import { rejectYielding } from "../../client/loops.ts";
 import type { ClientView } from "../../client/namespace.ts";
 import { type Clock, sleep } from "../../platform/clock.ts";
-import type { KeyValue } from "../../protocol/key-value.ts";
-import type { PutRequest, TxnRequest } from "../../protocol/requests.ts";
+import type { Compare, PutRequest, TxnRequest } from "../../protocol/requests.ts";
 import type { RangeResult } from "../../protocol/responses.ts";
 import { ClientCallContext } from "../call-context.ts";
 import { perClient } from "../per-client.ts";
+import { Guesses } from "./guesses.ts";
+import { Pauses } from "./pauses.ts";
 
 /** How a key stores a state of the type `S`. */
 export interface StateFormat<S> {
   /** Names the call in messages, such as "increment". */
   readonly name: string;
-  /** Throws `INVALID_VALUE`. */
-  decode(kv: KeyValue | undefined): S;
-  encode(state: S, replaced: KeyValue | undefined): Pick<PutRequest, "value" | "ttl" | "ignoreLease">;
+  /** Says why `decode` has rejected a value. */
+  readonly invalid: string;
+  /** `value` is undefined if the key is absent. Returns undefined if the value is invalid. */
+  decode(value: Uint8Array | undefined): S | undefined;
+  encode(state: S, exists: boolean): Put;
 }
 
-/** What one call does. It runs again after each conflict. If it returns no `state`, or throws, it changes nothing. */
+type Put = Pick<PutRequest, "value" | "ttl" | "ignoreLease">;
+
+/** What one call does. It may run on a wrong guess, and again after each conflict. If it returns no `state`, or throws, it changes nothing. */
 export type Step<S, R> = (state: S) => { readonly state?: S; readonly result: R };
 
 interface Call<S> {
@@ -37,21 +42,36 @@ interface Call<S> {
   isWriting: boolean;
 }
 
+/** What a batch does if the key has the value `expected`. */
+interface Plan {
+  readonly expected: Uint8Array | undefined;
+  /** Undefined if no call changes the value. */
+  readonly put: Put | undefined;
+  /** The calls whose changes are in `put`. */
+  readonly writers: readonly { isWriting: boolean }[];
+  /** Gives each call its result. */
+  readonly settle: () => void;
+}
+
 /** An estimate of the heap that a waiting call takes, without its key. */
 const CALL_BYTES = 5 << 10;
 /** The budget of a client's waiting calls. A small memory limit lowers it. */
 const WAITING_BYTES_MAX = 128 << 20;
-const WINS_PER_PAUSE = 8;
-const PAUSE_MS_MAX = 100;
 
 interface ClientUpdates {
   /** A `KeyUpdates` for each format and whole key. A key without calls has no entry. */
   readonly keys: Map<string, unknown>;
+  readonly guesses: Guesses;
   waitingBytes: number;
   rejection?: Promise<never> | undefined;
 }
 
-const updatesOf = perClient((): ClientUpdates => ({ keys: new Map(), waitingBytes: 0 }));
+const updatesOf = perClient((): ClientUpdates => ({ keys: new Map(), guesses: new Guesses(), waitingBytes: 0 }));
+
+/** The key with the prefix of its namespace, as a byte string. */
+export function wholeKeyOf({ host }: ClientView, key: Uint8Array): string {
+  return toByteString(host.prefix) + toByteString(key);
+}
 
 /** Applies `step` to the state in `key`, atomically, and returns its result. */
 export async function update<S, R>(
@@ -61,7 +81,7 @@ export async function update<S, R>(
   step: Step<S, R>,
   { signal, timeoutMs = client.host.timeoutMs }: RequestOptions,
 ): Promise<R> {
-  const { clock, prefix, queueBytes = Infinity } = client.host;
+  const { clock, queueBytes = Infinity } = client.host;
   if (key.length === 0) throw new StoreError("EMPTY_KEY");
   const updates = updatesOf(client);
   if (updates.waitingBytes >= Math.min(queueBytes, WAITING_BYTES_MAX)) return rejectionOf(updates, clock);
@@ -69,10 +89,9 @@ export async function update<S, R>(
   const what = (): string => `the ${format.name} of ${quoted(key)}`;
   using context = new ClientCallContext(client, { signal, timeoutMs, what });
   if (context.ended !== undefined) return await rejectYielding(clock, context.ended);
-  const name = `${format.name} ${toByteString(prefix)}${toByteString(key)}`;
+  const name = `${format.name} ${wholeKeyOf(client, key)}`;
   const ofKey =
-    (updates.keys.get(name) as KeyUpdates<S> | undefined) ??
-    new KeyUpdates(client, key, format, () => updates.keys.delete(name));
+    (updates.keys.get(name) as KeyUpdates<S> | undefined) ?? new KeyUpdates(client, key, format, updates, name);
   updates.keys.set(name, ofKey);
 
   const call: Call<S> = { step, deadline: clock.now() + timeoutMs, settled: Promise.withResolvers(), isWriting: false };
@@ -110,20 +129,24 @@ class KeyUpdates<S> {
   readonly #client: ClientView;
   readonly #key: Uint8Array;
   readonly #format: StateFormat<S>;
+  readonly #updates: ClientUpdates;
+  /** The name in `#updates`. */
+  readonly #name: string;
+  readonly #pauses = new Pauses();
   /** The calls for the next batch. They must not join this one, because its read may be older than they are. */
   #waiting = new Set<Call<S>>();
   #batch = new Set<Call<S>>();
   /** Aborts when no caller waits for the batch any more, so that its request does not delay the next batch. */
   #abandoned = new Cancellation();
-  /** The writes since the last conflict. */
-  #wins = 0;
 
-  constructor(client: ClientView, key: Uint8Array, format: StateFormat<S>, onIdle: () => void) {
+  constructor(client: ClientView, key: Uint8Array, format: StateFormat<S>, updates: ClientUpdates, name: string) {
     this.#client = client;
     this.#key = key;
     this.#format = format;
+    this.#updates = updates;
+    this.#name = name;
     // Calls that begin together get into the first batch.
-    void Promise.resolve().then(() => this.#run(onIdle));
+    void Promise.resolve().then(() => this.#run());
   }
 
   add(call: Call<S>): void {
@@ -136,7 +159,7 @@ class KeyUpdates<S> {
   }
 
   /** Never rejects. */
-  async #run(onIdle: () => void): Promise<void> {
+  async #run(): Promise<void> {
     const { clock } = this.#client.host;
     while (this.#waiting.size > 0) {
       [this.#batch, this.#waiting, this.#abandoned] = [this.#waiting, new Set(), new Cancellation()];
@@ -144,58 +167,114 @@ class KeyUpdates<S> {
       try {
         pauseMs = await this.#commitBatch();
       } catch (error) {
+        this.#updates.guesses.noteFailure();
         for (const { settled } of this.#batch) settled.reject(error);
       }
       // Callers that call again at once get into the next batch.
       await new Promise<void>((resolve) => clock.defer(resolve));
       if (pauseMs > 0 && this.#waiting.size > 0) await sleep(clock, pauseMs);
     }
-    onIdle();
+    this.#updates.keys.delete(this.#name);
   }
 
-  /** Settles the calls, and returns how long to pause. Never resends a write: on etcd, that could apply it twice. */
+  /** Settles the calls, and returns how long to pause. */
   async #commitBatch(): Promise<number> {
-    const [client, key] = [this.#client, this.#key];
-    const { clock } = client.host;
-    let deadline = 0;
-    for (const call of this.#batch) deadline = Math.max(deadline, call.deadline);
-    const options = () => ({ signal: this.#abandoned, timeoutMs: Math.max(1, deadline - clock.now()) });
-    const read = { kind: "range", key } as const;
-    let [kv] = (await client.send(read, options())).result.kvs;
-    for (;;) {
-      const { state, settle } = this.#applySteps(this.#format.decode(kv));
-      if (state === undefined) {
-        settle();
-        return 0;
-      }
-      const swap: TxnRequest = {
-        kind: "txn",
-        compare: [{ key, result: "equal", target: "mod", modRevision: kv?.modRevision ?? 0 }],
-        success: [{ kind: "put", key, ...this.#format.encode(state, kv) }],
-        failure: [read],
-      };
+    const [{ host }, { guesses }] = [this.#client, this.#updates];
+    const { clock } = host;
+    const guess = guesses.valueOf(this.#name, clock.now());
+    // Only valid values are remembered.
+    let plan = this.#plan(guess, this.#format.decode(guess)!);
+    // Only a write confirms a guess. On etcd, a wrong guess with a `ttl` would also grant and revoke a lease.
+    const isUsable = plan.put !== undefined && !(plan.put.ttl !== undefined && host.isFallingBack());
+    let isGuess = isUsable && guesses.areMostlyRight;
+    if (!isGuess) {
+      plan = this.#planFor(await this.#read());
+      if (isUsable) guesses.score(areEqual(guess, plan.expected));
+    }
+    for (; plan.put !== undefined; isGuess = false) {
       const sentAt = clock.now();
-      const { result } = await client.send(swap, options()).catch((error: unknown) => {
-        if (StoreError.is(error) && error.outcome === "rejected") this.#noteNotWritten();
+      const found = await this.#swap(plan, plan.put).catch((error: unknown) => {
+        // The real value may deny the calls, which a full store allows.
+        if (isGuess && StoreError.is(error, "NO_SPACE") && error.outcome === "rejected") return this.#read();
         throw error;
       });
-      if (result.succeeded) {
-        settle();
-        return pauseMsAfter(++this.#wins, clock.now() - sentAt);
+      if (isGuess) guesses.score(found === undefined);
+      if (found === undefined) {
+        guesses.remember(this.#name, plan.put.value, clock.now(), plan.put.ttl);
+        plan.settle();
+        return this.#pauses.msAfterWin(sentAt, clock.now());
       }
-      this.#noteNotWritten();
-      this.#wins = 0;
-      [kv] = (result.results[0] as RangeResult).kvs;
+      this.#pauses.noteConflict(isGuess);
+      plan = this.#planFor(found);
+    }
+    guesses.remember(this.#name, plan.expected, clock.now());
+    plan.settle();
+    return 0;
+  }
+
+  async #read(): Promise<RangeResult> {
+    return (await this.#client.send({ kind: "range", key: this.#key }, this.#options())).result;
+  }
+
+  /**
+   * Returns undefined if it has written, and otherwise the key as it is. Never resends the write: on etcd, that could apply
+   * it twice.
+   *
+   * It compares the value, because a recovery can give a remembered revision to another value. A key that has expired and
+   * returned with an equal value is no different: a plan depends only on the value, and names no lease.
+   */
+  async #swap({ expected, writers }: Plan, put: Put): Promise<RangeResult | undefined> {
+    const key = this.#key;
+    const isExpected: Compare =
+      expected === undefined
+        ? { key, result: "equal", target: "version", version: 0 }
+        : { key, result: "equal", target: "value", value: expected };
+    const swap: TxnRequest = {
+      kind: "txn",
+      compare: [isExpected],
+      success: [{ kind: "put", key, ...put }],
+      failure: [{ kind: "range", key }],
+    };
+    const setWriting = (isWriting: boolean): void => {
+      for (const call of writers) call.isWriting = isWriting;
+    };
+    setWriting(true);
+    try {
+      const { result } = await this.#client.send(swap, this.#options());
+      if (result.succeeded) return undefined;
+      setWriting(false);
+      return result.results[0] as RangeResult;
+    } catch (error) {
+      if (StoreError.is(error) && error.outcome === "rejected") setWriting(false);
+      throw error;
     }
   }
 
-  /** `state` is undefined if no call changes it. `settle` gives each call its result. */
-  #applySteps(stored: S): { readonly state: S | undefined; readonly settle: () => void } {
+  /** A request lasts as long as the most patient caller waits. */
+  #options(): SendOptions {
+    let deadline = 0;
+    for (const call of this.#batch) deadline = Math.max(deadline, call.deadline);
+    return { signal: this.#abandoned, timeoutMs: Math.max(1, deadline - this.#client.host.clock.now()) };
+  }
+
+  /** Throws `INVALID_VALUE`. */
+  #planFor({ kvs: [kv] }: RangeResult): Plan {
+    const stored = this.#format.decode(kv?.value);
+    if (stored !== undefined) return this.#plan(kv?.value, stored);
+    throw new StoreError("INVALID_VALUE", {
+      message: `quorate: the value of ${quoted(kv!.key)} is invalid: ${this.#format.invalid}`,
+      details: { revision: kv!.modRevision },
+    });
+  }
+
+  /** `stored` is the state in the value `expected`. */
+  #plan(expected: Uint8Array | undefined, stored: S): Plan {
     let state: S | undefined;
+    const writers: Call<S>[] = [];
     const settlers = [...this.#batch].map((call) => {
       try {
         const next = call.step(state ?? stored);
-        call.isWriting = next.state !== undefined;
+        if (next.state !== undefined) writers.push(call);
         state = next.state ?? state;
         return () => call.settled.resolve(next.result);
       } catch (error) {
@@ -205,28 +284,11 @@ class KeyUpdates<S> {
     const settle = (): void => {
       for (const settler of settlers) settler();
     };
-    return { state, settle };
-  }
-
-  #noteNotWritten(): void {
-    for (const call of this.#batch) call.isWriting = false;
+    const put = state === undefined ? undefined : this.#format.encode(state, expected !== undefined);
+    return { expected, put, writers, settle };
   }
 }
 
-/**
- * A client that wins all the time would starve one that is farther from the leader. So it pauses for 2 commit times after
- * each 8 wins, for 4 after each 16, and so on. Some pause is then long enough for the other client's round trip.
- */
-function pauseMsAfter(wins: number, commitMs: number): number {
-  if (wins % WINS_PER_PAUSE !== 0) return 0;
-  const rounds = wins / WINS_PER_PAUSE;
-  const largestPowerOfTwo = rounds & -rounds;
-  return Math.min(PAUSE_MS_MAX, 2 * largestPowerOfTwo * commitMs);
-}
-
-export function invalidValue(kv: KeyValue, why: string): StoreError {
-  return new StoreError("INVALID_VALUE", {
-    message: `quorate: the value of ${quoted(kv.key)} is invalid: ${why}`,
-    details: { revision: kv.modRevision },
-  });
+function areEqual(a: Uint8Array | undefined, b: Uint8Array | undefined): boolean {
+  return a === undefined || b === undefined ? a === b : compareBytes(a, b) === 0;
 }

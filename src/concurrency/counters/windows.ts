@@ -3,7 +3,7 @@ import { decodeUtf8, encodeUtf8 } from "../../base/bytes.ts";
 import { malformedRequest } from "../../base/errors.ts";
 import { isObject } from "../../base/validate.ts";
 import { parsedOrUndefined } from "../json.ts";
-import { invalidValue, type StateFormat } from "./shared-update.ts";
+import type { StateFormat } from "./shared-update.ts";
 
 const VERSION = 2;
 /** A computed `windowMs` opens a window with each call. Without this limit, it would silently deny nothing. */
@@ -25,19 +25,18 @@ export interface Windows {
 
 export const WINDOWS: StateFormat<Windows> = {
   name: "rateLimit",
-  decode(kv) {
-    if (kv === undefined) return { windows: [] };
-    const fields = parsedOrUndefined(decodeUtf8(kv.value));
+  invalid: "it is no window of rateLimit",
+  decode(value) {
+    if (value === undefined) return { windows: [] };
+    const fields = parsedOrUndefined(decodeUtf8(value));
     if (isObject(fields) && (fields.version === undefined || fields.version === VERSION)) {
       const windows = [fields, fields.others ?? []].flat();
       if (windows.every(isWindow))
         return { windows: windows.map(({ used, until, windowMs }) => ({ used, until, windowMs })) };
     }
-    throw invalidValue(kv, "it is no window of rateLimit");
+    return undefined;
   },
-  encode({ windows, ttl }) {
-    // Release 0.2.0 applies any limit to the window at the top. A longer one could lock out its callers for a day.
-    const [first, ...others] = windows.toSorted((a, b) => a.until - b.until);
+  encode({ windows: [first, ...others], ttl }) {
     const value = encodeUtf8(JSON.stringify({ version: VERSION, ...first, ...(others.length > 0 && { others }) }));
     return { value, ttl, ignoreLease: ttl === undefined };
   },
@@ -57,6 +56,10 @@ export function openWindow({ windows }: Windows, windowMs: number, now: number):
   );
 }
 
+export function withoutWindow(stored: Windows, ended: Window | undefined): Windows {
+  return { ...stored, windows: stored.windows.filter((window) => window !== ended) };
+}
+
 /** Adds `cost` to the window of this length, which it opens if necessary. Throws `INVALID_REQUEST` if too many are open. */
 export function withCost(stored: Windows, cost: number, windowMs: number, now: number): Windows {
   const open = openWindow(stored, windowMs, now);
@@ -72,7 +75,7 @@ export function withCost(stored: Windows, cost: number, windowMs: number, now: n
   const isCovered =
     open !== undefined || others.some((other) => other.until >= until && (other.windowMs ?? Infinity) > windowMs);
   return {
-    windows: [...others, { used: used + cost, until, windowMs }],
+    windows: [{ used: used + cost, until, windowMs }, ...others],
     ttl: isCovered ? stored.ttl : Math.ceil(windowMs / 1_000) + 1,
   };
 }

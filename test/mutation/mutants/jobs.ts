@@ -11,6 +11,9 @@ const foundIn =
     probe: { kind: "rule", file, name },
   });
 const counter = foundIn("test/unit/concurrency/counters.test.ts");
+/** The property test of counters must find it. */
+const fromMemory = (id: string, what: string, edit: Edit): Mutant =>
+  foundIn("test/robustness/simulation/counters.test.ts")(id, what, edit, "guesses and denials");
 const queue = foundIn("test/unit/concurrency/queue.test.ts");
 const worker = foundIn("test/robustness/simulation/queue-workers.test.ts");
 const groups = foundIn("test/unit/concurrency/queue-groups.test.ts");
@@ -38,12 +41,12 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   counter(
     "namespaces-share",
     "equal keys of two namespaces share a batch",
-    { in: "update", find: "toByteString(prefix)", replace: '""' },
+    { in: "wholeKeyOf", find: "toByteString(host.prefix)", replace: '""' },
     "keys of namespaces apart",
   ),
   underFaults("no-compare", "a counter is written although it has changed", {
-    in: "KeyUpdates.#commitBatch",
-    find: 'compare: [{ key, result: "equal", target: "mod", modRevision: kv?.modRevision ?? 0 }]',
+    in: "KeyUpdates.#swap",
+    find: "compare: [isExpected]",
     replace: "compare: []",
   }),
   counter(
@@ -57,14 +60,14 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "denial of an earlier read",
   ),
   underFaults("resent", "a write whose response is lost is resent", {
-    in: "KeyUpdates.#commitBatch",
-    find: "this.#noteNotWritten(); throw error;",
-    replace: "this.#noteNotWritten(); return client.send(swap, options());",
+    in: "KeyUpdates.#swap",
+    find: "throw error;",
+    replace: "return await this.#swap({ expected, writers } as Plan, put);",
   }),
   counter(
     "shortest-timeout",
     "the first caller's timeout ends the batch",
-    { in: "KeyUpdates.#commitBatch", find: "Math.max(deadline, call.deadline)", replace: "deadline || call.deadline" },
+    { in: "KeyUpdates.#options", find: "Math.max(deadline, call.deadline)", replace: "deadline || call.deadline" },
     "fails no other",
   ),
   underFaults("abort-ends-batch", "one caller's abort cancels the batch", {
@@ -87,19 +90,63 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   counter(
     "no-pause",
     "a steady winner never pauses",
-    { in: "pauseMsAfter", find: "wins % WINS_PER_PAUSE !== 0", replace: "true" },
+    { in: "KeyUpdates.#run", find: "pauseMs > 0", replace: "false" },
     "steady winner",
   ),
   counter(
     "short-pause",
     "the pause of a steady winner does not grow",
-    { in: "pauseMsAfter", find: "rounds & -rounds", replace: "1" },
-    "steady winner",
+    { in: "Pauses.msAfterWin", find: "rounds & -rounds", replace: "1" },
+    "longer and longer",
+  ),
+  counter(
+    "no-longest-pause",
+    "a client that sees no rival pauses only briefly",
+    { in: "Pauses.msAfterWin", find: "now - this.#streakSince >= STREAK_MS_MAX", replace: "false" },
+    "within a second",
+  ),
+  counter(
+    "guess-decides",
+    "a call that writes nothing trusts a guess",
+    { in: "KeyUpdates.#commitBatch", find: "plan.put !== undefined && !(", replace: "!(plan.put !== undefined && " },
+    "never decides",
+  ),
+  counter(
+    "always-guesses",
+    "a client goes on guessing although it is wrong",
+    { in: "Guesses.score", find: "-WRONG_GUESS_PENALTY", replace: "0" },
+    "reads first",
+  ),
+  fromMemory("denial-outlasts-own-delete", "a client denies from memory after its own delete", {
+    in: "Denials.#forgetWritten",
+    find: "holds(span, key)",
+    replace: 'request.kind === "put"',
+  }),
+  fromMemory("denial-outlasts-delete", "a client denies from memory long after another's delete", {
+    in: "Denials.#forgetIfDue",
+    find: "now + DENIAL_MS",
+    replace: "now + 60 * DENIAL_MS",
+  }),
+  counter(
+    "denial-from-old-read",
+    "a read from before the client's own delete denies later calls",
+    { in: "rateLimit", find: "denial.windows = windows", replace: "denials.of(wholeKey).windows = windows" },
+    "overlaps the read",
+  ),
+  counter(
+    "young-window-ends",
+    "a clock that is behind ends each window at once",
+    {
+      in: "WindowAges.msLeft",
+      find: "return Math.min(left, windowMs);",
+      replace: "return left > windowMs ? 0 : left;",
+    },
+    "at most twice the limit",
   ),
   counter(
     "drops-lease",
     "a counter loses its lease",
-    { in: "COUNTER", find: "replaced !== undefined", replace: "false" },
+    { in: "COUNTER", find: "ignoreLease: exists", replace: "ignoreLease: false" },
     "keeps the lease",
   ),
   counter(
@@ -110,8 +157,8 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
   ),
   underFaults("denial-writes", "a denial writes its window", {
     in: "rateLimit",
-    find: "{ result: { allowed: false,",
-    replace: "{ state: withCost(stored, 0, windowMs, now), result: { allowed: false,",
+    find: "{ result: [{ allowed: false,",
+    replace: "{ state: withCost(stored, 0, windowMs, now), result: [{ allowed: false,",
   }),
   underFaults("limit-exceeded", "a window allows one call too many", {
     in: "rateLimit",
