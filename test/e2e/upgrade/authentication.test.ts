@@ -14,7 +14,7 @@ import { lastRelease } from "./last-release.ts";
 const MEMBERS = [0, 1, 2];
 const TIMEOUT_MS = 60_000;
 
-test("clients with a password keep working, and a new token outlasts the rest of the upgrade", {
+test("clients with a password keep working, and the tokens of both releases outlast the upgrade", {
   timeout: 15 * TIMEOUT_MS,
 }, async () => {
   const [old, dir, port] = [lastRelease(temporaryDir()), temporaryDir(), await freeBlock(6)];
@@ -42,6 +42,11 @@ test("clients with a password keep working, and a new token outlasts the rest of
   const watch = client.watch("k");
   await watch.opened();
   let writes = 0;
+  const tokens: string[] = [];
+  const addToken = async (): Promise<void> => {
+    const response = await post(0, "auth/authenticate", { name: "root", password: PASSWORD });
+    tokens.push(((await response.json()) as { token: string }).token);
+  };
   const expectClientsWork = async (): Promise<void> => {
     for (const i of MEMBERS) {
       await using fresh = await openClient({ endpoints: urlOf(i), ...login });
@@ -50,12 +55,14 @@ test("clients with a password keep working, and a new token outlasts the rest of
         await each.put("k", `${++writes}`);
         expect((await watch.next()).value?.events.map(({ kv }) => kv.text())).toEqual([`${writes}`]);
       }
+      for (const authorization of tokens)
+        expect((await post(i, "kv/range", { key: "aw==" }, { authorization })).status).toBe(200);
     }
   };
 
+  await addToken();
   await restart(0, MAIN);
-  const response = await post(0, "auth/authenticate", { name: "root", password: PASSWORD });
-  const { token } = (await response.json()) as { token: string };
+  await addToken();
   await expectClientsWork();
   // The second member goes back once.
   for (const [i, program, signal] of [
@@ -68,5 +75,4 @@ test("clients with a password keep working, and a new token outlasts the rest of
     await restart(i, program, signal);
     await expectClientsWork();
   }
-  for (const i of MEMBERS) expect((await post(i, "kv/range", { key: "aw==" }, { authorization: token })).ok).toBe(true);
 });

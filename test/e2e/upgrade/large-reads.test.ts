@@ -31,9 +31,11 @@ test.each(["member", "client"])("with the %s of the last release", { timeout: 30
     client.txn().then(op.get("none"), op.get("k/", ALL)).commit(),
     Array.fromAsync(client.list("k/")),
   ]);
-  const alone = await client.txn().then(op.get("none"), op.get("k/", ALL)).commit();
+  // More than a connection queues, so that some wait in line, and start over.
+  const flood = await Promise.all(Array.from({ length: 16 }, () => client.get("k/", ALL)));
   const { prevKvs } = await client.delete("k/", { ...ALL, prevKv: true });
   const wanted = rows.map((row) => row.join("")).join();
-  const results = [got.kvs, sorted.kvs, txn.results[1].kvs, alone.results[1].kvs, listed, prevKvs];
+  const results = [got.kvs, sorted.kvs, txn.results[1].kvs, listed, prevKvs];
   expect(results.map((kvs) => textOf(kvs) === wanted)).toEqual(results.map(() => true));
+  expect(flood.filter(({ kvs }) => textOf(kvs) !== wanted)).toHaveLength(0);
 });

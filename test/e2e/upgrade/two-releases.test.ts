@@ -194,7 +194,7 @@ test("a cluster of both releases survives crashes and recoveries, and then compl
   for (const name of NAMES) cluster.start(name, name === "a" ? MAIN : old);
   await cluster.underLoad(takeLock);
 
-  // This release recovers one sealed directory. The others have the same state, but cannot read that recovery.
+  // This release recovers one sealed directory. The others have the same state, and join with the last release.
   await cluster.stop(NAMES, "SIGTERM");
   expect(await quorate(["recover", "--data-dir", join(cluster.dir, "a")])).toMatchObject({ code: 0 });
   cluster.start("a", MAIN);
@@ -227,6 +227,13 @@ test.each([
     for (const name of NAMES) cluster.start(name, old);
     await cluster.underLoad(() => cluster.whole());
     await cluster.underLoad(() => cluster.lead("b"));
+    {
+      await using client = await cluster.client();
+      await client.put("renewed", "", { ttl: 3_600 });
+      await client.lease.keepAliveOnce((await client.get("renewed")).kvs[0]!.lease);
+    }
+    const renewedAt = Date.now();
+    await cluster.underLoad(() => cluster.whole());
     const [file, copy] = [join(cluster.dir, "old.snap"), join(cluster.dir, "copy")];
     const saving = ["snapshot", "save", file, "--endpoints", cluster.clientUrl("a")];
     expect(await quorate(saving, { program: [old] })).toMatchObject({ code: 0 });
@@ -244,6 +251,10 @@ test.each([
       cluster.start(name, MAIN);
     }
     await cluster.underLoad(() => cluster.whole());
+    // The key's start is in a record of the last release. Its time has neither stood still nor run ahead.
+    await using client = await cluster.client();
+    const { ttl } = await client.lease.timeToLive((await client.get("renewed")).kvs[0]!.lease);
+    expect(Math.abs(3_600 - ttl - (Date.now() - renewedAt) / 1_000)).toBeLessThan(10);
   },
 );
 
