@@ -173,7 +173,7 @@ export interface Report {
   readonly capacity?: Capacity | undefined;
   /** The last copy of the data did not fit on the replica's disk, and the replica wants no other copy yet. */
   readonly isDiskFull?: boolean | undefined;
-  /** As the leader, the replica retries its failed reads of the requests in the backup target. Release 0.2.0 does not. */
+  /** Always true. Beside a replica that does not say so, release 0.3.0 waits up to a minute after its next reboot. */
   readonly retriesReads?: boolean | undefined;
 }
 

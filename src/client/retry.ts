@@ -141,8 +141,6 @@ export function nextStep(
 ): "retry" | "retryAsNew" | "fail" {
   if (!StoreError.is(error) || isFinal(error)) return "fail";
   if (error.code === "CLIENT_SESSION_EXPIRED") return wasUnknown ? "fail" : "retryAsNew";
-  // A member of 0.2.0 also drops the response of a branch that has only read. Its result may be too large to be cached.
-  if (isBacklogged(error) && !wasUnknown) return "retryAsNew";
   return isRetryable(error, rejections, members) ? "retry" : "fail";
 }
 

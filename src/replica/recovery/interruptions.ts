@@ -10,8 +10,8 @@ export function effectOfRecovery(outcome: Outcome): string {
 
 /**
  * Gives a `STOPPED` error of `recover` a message that names the cause, and says whether the recovery may have happened.
- * This applies only to an error with etcd's default message, which may come from the member's storage, from a worker
- * thread, or from a replica of an earlier release. Returns any other error unchanged.
+ * This applies only to an error with etcd's default message, which may come from the member's storage, or from a worker
+ * thread. Returns any other error unchanged.
  */
 export function explainStop(error: unknown, what: string = "a replica has stopped"): unknown {
   if (!StoreError.is(error, "STOPPED") || error.message !== ERRORS.STOPPED.message) return error;

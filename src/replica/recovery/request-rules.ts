@@ -55,7 +55,7 @@ export interface TargetRequest {
   readonly ageMs: number;
   /** The options of `recover`. Undefined if the sender only asks whether a leader is alive. */
   readonly options?: Pick<RecoveryRequest, "to" | "dryRun" | "lockDelayMs"> | undefined;
-  /** It is beside `options`, because a replica of release 0.1.0 needs no such list, and rejects unknown options. */
+  /** The option `gone` of `recover`. Each release looks for it here, and not in `options`. */
   readonly gone?: RecoveryRequest["gone"];
 }
 

@@ -113,7 +113,7 @@ export class TimestampAge implements RaftHostObserver {
     return promise;
   }
 
-  /** A voter that is silent, or of an earlier release, has seen no time pass. */
+  /** A voter that is silent has seen no time pass. */
   async #ask(voter: MemberId, { term, offsetMs }: Position): Promise<number> {
     const { clock, raftHost, electionTimeoutMs } = this.#options;
     if (voter === raftHost.id) return this.#own({ term, offsetMs });

@@ -549,14 +549,12 @@ class SocketChannel implements ClientChannel {
 
   /** The response has arrived, so neither the deadline nor the end of the connection fails the call any more. */
   #onResponse(pending: PendingCall<number>, message: Uint8Array): void {
-    const isLong = message.length > WHOLE_BYTES_MAX;
     // A lock's result has no pages, and must not wait until those of others are decoded.
-    const pages = isLong && pending.options.isForLock ? new PageDecoder(this.#clock, () => {}) : this.#pages;
-    // A member of 0.2.0 knows no window, so its long responses would pile up if more than one could wait.
-    const response =
-      isLong && pages.isIdle
-        ? pages.cut(pending.number, message, RESPONSE_HEADER, this.#hello)
-        : decodeResponse(message, this.#hello, RESPONSE_HEADER, "short key-values");
+    const mustCut = message.length > WHOLE_BYTES_MAX && pending.options.isForLock === true;
+    const pages = mustCut ? new PageDecoder(this.#clock, () => {}) : this.#pages;
+    const response = mustCut
+      ? pages.cut(pending.number, message, RESPONSE_HEADER, this.#hello)
+      : decodeResponse(message, this.#hello, RESPONSE_HEADER, "short key-values");
     const decoding = pages.complete(pending.number, response);
     this.#pending.end(pending);
     if (decoding === undefined) pending.resolve(response);

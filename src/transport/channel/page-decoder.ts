@@ -58,7 +58,7 @@ export class PageDecoder {
     else this.after(() => this.#credit(length));
   }
 
-  /** For a long response from a member that sends no pages. Returns it without key-values. Throws `RangeError`. */
+  /** For the long response to a lock's read, which has no pages. Returns it without key-values. Throws `RangeError`. */
   cut(call: number, message: Uint8Array, start: number, stamp: Stamp): Response {
     const from = new PageCutter(message, start, "short key-values");
     const response = readResponse(from, stamp);

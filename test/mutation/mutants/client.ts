@@ -106,12 +106,6 @@ export const CLIENT_MUTANTS: readonly Mutant[] = [
     probe: ONCE,
   },
   {
-    id: "x-new-number-after-backlog",
-    what: "a write that may have been applied gets a new sequence number behind a large response",
-    edits: [{ in: "nextStep", find: " && !wasUnknown", replace: "" }],
-    probe: { kind: "rule", file: "test/unit/client/exactly-once.test.ts", name: "after a dropped response" },
-  },
-  {
     id: "x-overtakes-at-switch",
     what: "a write to the leader overtakes those that are in flight on a follower",
     edits: [{ in: "WriteOrder.trySend", find: "inFlight.count > 0", replace: "false" }],

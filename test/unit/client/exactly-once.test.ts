@@ -101,13 +101,13 @@ describe("a client's writes", () => {
     expect(new Set(rig.writes.map(({ member }) => member)).size).toBe(3);
   });
 
-  test("get a new sequence number after a dropped response, unless an attempt may have been applied", async () => {
+  test("keep their sequence number if a connection with a backlog rejects them", async () => {
     const rig = await open(1);
     for (const answers of [[backlogged()], [LOST, backlogged()]]) {
       rig.meets(...answers);
       await rig.script.settle(rig.client.put("a", ""));
     }
-    expect(rig.writes.map(({ operation }) => operation.sequence)).toEqual([1, 2, 3, 3, 3]);
+    expect(rig.writes.map(({ operation }) => operation.sequence)).toEqual([1, 1, 2, 2, 2]);
   });
 
   test("are retried in process too, on the same member", async () => {

@@ -276,7 +276,7 @@ describe("the decoder of a connection", () => {
     expect(credits.length).toBeGreaterThanOrEqual(2 * length);
   });
 
-  test.each([RANGE, DELETED, TXN])("cuts a long $kind from a member that sends no pages", async (result) => {
+  test.each([RANGE, DELETED, TXN])("cuts a long $kind that has no pages", async (result) => {
     const { world, decoder } = open();
     const message = new Uint8Array(encodeResponse(responseOf(result), STAMP));
     const decoding = decoder.complete(2, decoder.cut(2, message, 0, STAMP))!;
