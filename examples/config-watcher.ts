@@ -11,9 +11,9 @@ const FeatureConfig = v.object({
   region: v.string(),
 });
 
-await using client = await connect();
-await using config = await ConfigWatcher.open(client, "config/feature", FeatureConfig);
-process.on("SIGTERM", () => void config.close());
+const client = await connect();
+client.exitOnSignals();
+const config = await ConfigWatcher.open(client, "config/feature", FeatureConfig);
 
 for await (const update of config.updates()) {
   if (update.kind === "value") {

@@ -1,12 +1,10 @@
 /** Leader election. Run `leader-election.ts NAME` several times: only the leader works. On Ctrl-C it resigns. */
 import { setTimeout as delay } from "node:timers/promises";
-import { connect, type LockHandle, op, StoreError, withLeadership } from "quorate";
+import { connect, type LockHandle, op, runInBackground, withLeadership } from "quorate";
 
 const name = process.argv[2] ?? `process ${process.pid}`;
-const stop = new AbortController();
-for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => stop.abort());
-
-await using client = await connect();
+const client = await connect();
+client.exitOnSignals();
 
 async function work({ isOwner, signal }: LockHandle): Promise<void> {
   console.log(`${name} leads`);
@@ -19,8 +17,4 @@ async function work({ isOwner, signal }: LockHandle): Promise<void> {
   console.log(`${name} leads no more`);
 }
 
-await withLeadership(client, "locks/leader", work, { value: name, ttl: 5, signal: stop.signal }).catch(
-  (error: unknown) => {
-    if (!StoreError.is(error, "CANCELLED")) throw error; // cancelled during the campaign
-  },
-);
+void runInBackground(client, (signal) => withLeadership(client, "locks/leader", work, { value: name, ttl: 5, signal }));

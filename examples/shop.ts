@@ -5,7 +5,18 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, ConfigWatcher, connect, op, putEphemeral, Queue, rateLimit, withLeadership } from "quorate";
+import {
+  type Client,
+  ConfigWatcher,
+  connect,
+  type LockHandle,
+  op,
+  putEphemeral,
+  Queue,
+  rateLimit,
+  runInBackground,
+  withLeadership,
+} from "quorate";
 import { type Simulation, simulate } from "quorate/testing";
 import * as v from "valibot";
 
@@ -32,15 +43,17 @@ async function openWebServer(client: Client, name: string) {
 
 /** All workers process orders. The elected one also writes a report each second. If it dies, another one takes over. */
 async function runWorker(client: Client, name: string): Promise<void> {
-  const processing = ordersOf(client).work(({ id, data, commit }) => commit([op.put(`done/${id}`, data.customer)]));
-  const reporting = withLeadership(client, "locks/report", async ({ isOwner, signal }) => {
+  const report = async ({ isOwner, signal }: LockHandle) => {
     for (; !signal.aborted; await sleep(1_000)) {
       const { count } = await client.get("done/", { prefix: true, countOnly: true });
-      const report = op.put("report", JSON.stringify({ by: name, orders: count }));
-      await client.txn().if(isOwner()).then(report).commit();
+      const write = op.put("report", JSON.stringify({ by: name, orders: count }));
+      await client.txn().if(isOwner()).then(write).commit();
     }
-  });
-  await Promise.all([processing, reporting]);
+  };
+  await Promise.all([
+    ordersOf(client).work(({ id, data, commit }) => commit([op.put(`done/${id}`, data.customer)])),
+    runInBackground(client, (signal) => withLeadership(client, "locks/report", report, { signal })),
+  ]);
 }
 
 /** The same functions, unchanged, on simulated machines. */
@@ -68,13 +81,17 @@ function scenario(sim: Simulation): void {
 
 const [role, name = "", port] = process.argv.slice(2);
 if (role === "web") {
-  const order = await openWebServer(await connect(), name);
+  const client = await connect();
+  const order = await openWebServer(client, name);
   const server = createServer(async ({ url = "/" }, response) => {
     response.writeHead(await order(url.slice(1)).catch(() => 500)).end();
   });
   server.listen(Number(port), "127.0.0.1", () => console.log(`${name} takes orders`));
+  client.exitOnSignals({ drain: server });
 } else if (role === "worker") {
-  await runWorker(await connect(), name);
+  const client = await connect();
+  client.exitOnSignals();
+  await runWorker(client, name);
 } else {
   await simulate(scenario, { seeds: 2, quiet: true });
   console.log("all orders are done, each once");

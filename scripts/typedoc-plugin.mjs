@@ -23,6 +23,7 @@ const SECTIONS = [
     ordered("docs/guide", [
       "getting-started",
       "production",
+      "frameworks",
       "keys",
       "transactions",
       "watches",

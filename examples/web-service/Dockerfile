@@ -11,7 +11,7 @@ RUN npm ci --omit=dev
 # Add your other files. `COPY . .` needs a .dockerignore with node_modules, .env, and the directories of local stores and backups.
 COPY *.mjs ./
 USER 1000
-ENV DATA_DIR=/data CLIENT_URL=ws://127.0.0.1:7400 PEER_URL=ws://0.0.0.0:7401
+ENV QUORATE_DATA_DIR=/data QUORATE_LISTEN_CLIENT_URLS=ws://127.0.0.1:7400 QUORATE_LISTEN_PEER_URLS=ws://0.0.0.0:7401
 EXPOSE 8080 7401
 # After a reboot of all machines, the replicas first check their backup target.
 HEALTHCHECK --interval=5s --start-period=3m CMD ["node", "-e", "fetch('http://127.0.0.1:8080/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))"]

@@ -11,13 +11,13 @@ services:
     stop_grace_period: 30s
     environment:
       QUORATE_SECRET: ${QUORATE_SECRET:?set it to a random string}
-      PEER_URL: ws://0.0.0.0:7401
+      QUORATE_LISTEN_PEER_URLS: ws://0.0.0.0:7401
       # For `docker compose exec web npx quorate status`.
-      CLIENT_URL: ws://127.0.0.1:7400
-      DATA_DIR: /data
+      QUORATE_LISTEN_CLIENT_URLS: ws://127.0.0.1:7400
+      QUORATE_DATA_DIR: /data
       # Docker resolves the name of a service to all its containers.
-      DISCOVERY: dns:web
-      BACKUP_URL: file:/backups
+      QUORATE_DISCOVERY: dns:web
+      QUORATE_BACKUP_URL: file:/backups
     # Each replica gets a free port: `docker compose ps` lists them.
     ports: ["127.0.0.1::8080"]
     volumes: [/data, "backups:/backups"]

@@ -1,7 +1,7 @@
 # An autoscaled Deployment. Each pod has a new name and an empty disk, and nobody types a membership command.
 # A pod's data is deleted with the pod. If the last seconds of writes matter, take statefulset.yaml: see docs/operations/kubernetes.md.
 # Add @aws-sdk/client-s3 to your project, build its image with the Dockerfile, and push the image to your registry.
-# Below, set `image` to that image, with a new tag for each release, and BACKUP_URL to your bucket. Then:
+# Below, set `image` to that image, with a new tag for each release, and QUORATE_BACKUP_URL to your bucket. Then:
 #   kubectl create secret generic web --from-literal=QUORATE_SECRET="$(openssl rand -hex 32)" \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
 #   kubectl apply -f kubernetes.yaml
@@ -111,14 +111,14 @@ spec:
             - { name: http, containerPort: 8080 }
             - { name: peer, containerPort: 7401 }
           env:
-            - { name: PEER_URL, value: "ws://0.0.0.0:7401" }
+            - { name: QUORATE_LISTEN_PEER_URLS, value: "ws://0.0.0.0:7401" }
             # For `kubectl exec POD -- npx quorate status`.
-            - { name: CLIENT_URL, value: "ws://127.0.0.1:7400" }
-            - { name: DISCOVERY, value: "dns:web-peers" }
-            - { name: BACKUP_URL, value: "s3://my-bucket/web" }
-            - { name: DATA_DIR, value: /data/quorate }
+            - { name: QUORATE_LISTEN_CLIENT_URLS, value: "ws://127.0.0.1:7400" }
+            - { name: QUORATE_DISCOVERY, value: "dns:web-peers" }
+            - { name: QUORATE_BACKUP_URL, value: "s3://my-bucket/web" }
+            - { name: QUORATE_DATA_DIR, value: /data/quorate }
             # The voters are spread over the nodes.
-            - name: ZONE
+            - name: QUORATE_ZONE
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
           envFrom:

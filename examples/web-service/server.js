@@ -1,30 +1,33 @@
 /**
- * A web service whose replicas are their own cluster. It has feature flags, a singleton cron job and a lock for each user.
+ * A web service whose replicas are their own cluster. It has feature flags, a leader's task, a cron job and a lock for each user.
  * `node examples/web-service/server.js` runs one replica. To run many with the Dockerfile and compose.yaml or kubernetes.yaml, save
  * this file as server.mjs in a project of your own.
  */
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { ConfigWatcher, Node, op, StoreError, withLeadership, withLock } from "quorate";
+import {
+  ConfigWatcher,
+  Node,
+  op,
+  Queue,
+  runInBackground,
+  StoreError,
+  schedule,
+  withLeadership,
+  withLock,
+} from "quorate";
 
 const log = (event, fields) => console.log(JSON.stringify({ time: Date.now(), event, ...fields }));
 
-// Without these variables, the replica is a cluster of one.
-const { env } = process;
-const node = await Node.open({
-  dir: env.DATA_DIR ?? "data",
-  listenClientUrl: env.CLIENT_URL, // such as ws://127.0.0.1:7400
-  listenPeerUrl: env.PEER_URL, // such as ws://0.0.0.0:7401
-  secret: env.QUORATE_SECRET,
-  autopilot: { discovery: env.DISCOVERY, zone: env.ZONE },
-  backup: { url: env.BACKUP_URL ?? "file:backups" },
-  thread: true, // a busy event loop does not slow down the cluster
-});
+// A deposit may wait ten seconds for the lock of a crashed replica, so a stop gives it more than the default five.
+// The platform must then allow 30 seconds for a stop, as the compose file and the manifests do.
+const autopilot = { graceMs: 13_000 };
+const defaults = { dir: "data", autopilot, backup: { url: "file:backups" }, thread: true };
+// Without the QUORATE_* variables, the replica is a cluster of one.
+const node = await Node.open({ ...defaults, env: process.env });
 const client = node.client();
-
 node.onChange(({ role, isReady, reason }) => log("status", { role, isReady, reason }));
-const stop = new AbortController();
 
 // Feature flags. With `serializable`, a voter that restarts without a quorum starts from the flags on its own disk.
 function parseFlag(value) {
@@ -32,37 +35,35 @@ function parseFlag(value) {
   return value;
 }
 let flags;
-async function openFlags() {
-  const options = { prefix: true, serializable: true, signal: stop.signal };
-  while (flags === undefined && !stop.signal.aborted) {
-    flags = await ConfigWatcher.open(client, "flags/", parseFlag, options).catch(() => sleep(200));
-  }
-}
+void runInBackground(client, async function openFlags(signal) {
+  const options = { prefix: true, serializable: true, signal, timeoutMs: 86_400_000 }; // waits for the other replicas
+  flags = await ConfigWatcher.open(client, "flags/", parseFlag, options);
+});
 
-// A cron job that runs on one replica at a time. `withLeadership` waits out an outage, and a full store.
-async function runCron() {
-  const job = async ({ isOwner, signal, fencingToken }) => {
-    log("cron started", { fencingToken });
-    try {
-      while (!signal.aborted) {
-        // Fencing: the transaction writes nothing if another replica has taken over.
-        await client.txn().if(isOwner()).then(op.put("reports/latest", node.name)).commit();
-        await sleep(1_000, undefined, { signal }).catch(() => {});
-      }
-    } finally {
-      log("cron stopped", { fencingToken });
+// A task that runs on one replica at a time. `withLeadership` waits out an outage, and a full store.
+async function beat({ isOwner, signal, fencingToken }) {
+  log("heartbeat started", { fencingToken });
+  try {
+    while (!signal.aborted) {
+      // Fencing: the transaction writes nothing if another replica has taken over.
+      await client.txn().if(isOwner()).then(op.put("heartbeat", node.name)).commit();
+      await sleep(1_000, undefined, { signal }).catch(() => {});
     }
-  };
-  while (!stop.signal.aborted) {
-    try {
-      await withLeadership(client, "locks/cron", job, { signal: stop.signal });
-    } catch (error) {
-      // The next leader may meet the same error. So a throw would end each replica in turn.
-      if (!stop.signal.aborted) log("job failed", { error: error.stack });
-      await sleep(5_000);
-    }
+  } finally {
+    log("heartbeat stopped", { fencingToken });
   }
 }
+void runInBackground(client, function heartbeat(signal) {
+  return withLeadership(client, "locks/heartbeat", beat, { signal });
+});
+
+// A cron job. Each night adds one job, and any replica runs it.
+const reports = new Queue(client, "queues/reports");
+void reports.work(async ({ commit }) => {
+  const { count } = await client.get("balances/", { prefix: true, countOnly: true });
+  await commit([op.put("reports/accounts", String(count))]);
+});
+void schedule(reports, "nightly", "0 3 * * *", {});
 
 class Conflict extends Error {}
 
@@ -131,34 +132,11 @@ function respondWithError(error) {
 
 const server = createServer(async (request, response) => {
   const [status, body] = await respond(request).catch(respondWithError);
-  // A busy keep-alive connection would keep the server from closing.
-  if (stop.signal.aborted) response.setHeader("connection", "close");
   if (typeof body === "string") response.writeHead(status, { "content-type": "text/plain; version=0.0.4" }).end(body);
   else response.writeHead(status, { "content-type": "application/json" }).end(JSON.stringify(body));
 });
-server.listen(Number(env.PORT ?? 8080), env.HOST, () => {
+server.listen(Number(process.env.PORT ?? 8080), process.env.HOST, () => {
   const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
   log("listening", { port });
 });
-void openFlags();
-void runCron();
-
-// nodemon restarts with SIGUSR2.
-let isStopping = false;
-for (const signal of ["SIGINT", "SIGTERM", "SIGUSR2"]) {
-  process.on(signal, async () => {
-    if (isStopping) return; // Ctrl-C can arrive twice
-    isStopping = true;
-    stop.abort();
-    node.handover(); // gives the vote away, while the client keeps working
-    setTimeout(() => server.closeAllConnections(), 15_000); // a silent connection would block the exit
-    await new Promise((resolve) => server.close(resolve));
-    await node.close(); // waits for the work under locks
-    process.exit();
-  });
-}
-node.closed.then((error) => {
-  if (error === undefined) return;
-  console.error(error); // such as a full disk
-  process.exit(1);
-});
+node.exitOnSignals({ drain: server });

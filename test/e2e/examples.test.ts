@@ -36,7 +36,7 @@ test("the web service runs alone, without configuration", async () => {
     env,
     program: [...SIGNALS_TWICE, resolve("examples/web-service/server.js")],
   });
-  await service.until(({ stdout }) => stdout.includes("cron started"));
+  await service.until(({ stdout }) => stdout.includes("heartbeat started"));
   const call = async (method: string, path: string, body: string | null = null): Promise<unknown> =>
     (await fetch(`http://127.0.0.1:${env.PORT}${path}`, { method, body })).json();
   await Promise.all([call("PUT", "/flags/dark", "true"), call("POST", "/balances/ada"), call("POST", "/balances/ada")]);

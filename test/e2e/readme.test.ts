@@ -32,7 +32,7 @@ test("the replica is healthy, serves the web UI, and stops once and releases its
   appendFileSync(join(cwd, "replica.mjs"), lock);
   const endpoints = `127.0.0.1:${await freeBlock(1)}`;
   for (const signal of ["SIGUSR2", "SIGTERM", "SIGINT"] as const) {
-    const replica = start([], { cwd, env: { CLIENT_URL: `ws://${endpoints}` }, program: REPLICA });
+    const replica = start([], { cwd, env: { QUORATE_LISTEN_CLIENT_URLS: `ws://${endpoints}` }, program: REPLICA });
     await replica.until(({ stdout }) => /acquired|busy/.test(stdout));
     expect((await fetch(`http://${endpoints}/ui/`)).status).toBe(200);
     await using client = await openClient({ endpoints });
@@ -67,6 +67,18 @@ test("the replica's process outlives a close of the node, and ends at SIGTERM ev
   appendFileSync(join(cwd, "replica.mjs"), rest);
   const replica = start([], { cwd, program: REPLICA });
   await replica.until(({ stdout }) => stdout.includes("alive"));
+  replica.kill("SIGTERM");
+  expect([(await replica.ended).stderr, replica.child.signalCode]).toEqual(["", "SIGTERM"]);
+});
+
+test("the replica has at most ten lines, and runs the job and the schedule that follow it", async () => {
+  const cwd = project();
+  const file = join(cwd, "replica.mjs");
+  expect(readFileSync(file, "utf8").match(/^.+$/gm)!.length).toBeLessThanOrEqual(10);
+  const [jobs] = /^const mails = .*?(?=^```)/ms.exec(README)!;
+  appendFileSync(file, `import { Queue, schedule } from "quorate";\n${jobs.replace("0 3 * * *", "* * * * * *")}`);
+  const replica = start([], { cwd, program: REPLICA });
+  await replica.until(({ stdout }) => stdout.includes("mail to team"));
   replica.kill("SIGTERM");
   expect(await replica.ended).toMatchObject({ code: 0, stderr: "" });
 });

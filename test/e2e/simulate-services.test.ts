@@ -33,7 +33,9 @@ function outputFor(dir: string, server: string, options: string): Promise<string
 
 /** The server passes, and its first run is like its second. */
 async function expectPass(dir: string, server: string): Promise<void> {
-  const passed = await outputFor(dir, server, "seeds: [4, 4], durationMs: 5000, checks: { determinism: false }");
+  // Without a start time, only the second run would begin before the tick of a nightly schedule.
+  const times = 'startTime: "2030-01-01T02:59:58Z", durationMs: 5000';
+  const passed = await outputFor(dir, server, `seeds: [4, 4], ${times}, checks: { determinism: false }`);
   expect(passed).toMatch(/^simulate: 2 seeds passed[\s\S]*web:80 responded \d+ times with 20\d[\s\S]*\n(\w+),\1\n$/);
 }
 
@@ -55,6 +57,11 @@ function exampleDir(): string {
 }
 
 test("the example web service runs as it is", () => expectPass(exampleDir(), EXAMPLE));
+
+test("its nightly job runs within a few simulated seconds", { tags: ["nightly"] }, async () => {
+  const failing = EXAMPLE.replace("work(async ({ commit }) => {", '$& throw new TypeError("a bug at night");');
+  expect(await outputFor(exampleDir(), failing, "seeds: 2, durationMs: 20000")).toContain("a bug at night");
+});
 
 test("a planted bug in it is found", { tags: ["nightly"] }, () => expectFailureWithoutFence(exampleDir(), EXAMPLE));
 

@@ -17,7 +17,7 @@ import { freeBlock } from "../support/ports.ts";
 built();
 
 /** These need a browser, a database or several processes, and have their own tests in test/e2e. */
-const TESTED_ELSEWHERE = ["browsers.md", "fencing.md", "share-out-work.md"];
+const TESTED_ELSEWHERE = ["browsers.md", "fencing.md", "frameworks.md", "scheduled-jobs.md", "share-out-work.md"];
 /** These have no code block that this file runs. */
 const WITHOUT_CODE = ["bundles.md", "getting-started.md", "logging-and-tracing.md", "production.md"];
 const GUIDES = readdirSync("docs/guide").filter(

@@ -4,6 +4,7 @@ import { dirname, join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { METRICS_PAGE, metricsText } from "../../scripts/generate-metrics.ts";
 import { ERRORS } from "../../src/base/errors.ts";
+import { IGNORED, READ, REFUSED, variablesOf } from "../../src/embed/environment.ts";
 import { COMPOSE_ENV, MANIFEST_ENV } from "../support/guide.ts";
 
 const read = (path: string): string => readFileSync(path, "utf8");
@@ -17,6 +18,7 @@ const SOURCES = ["src", "deploy", "examples"]
   .flatMap((folder) => readdirSync(folder, { recursive: true, withFileTypes: true }))
   .filter((entry) => entry.isFile())
   .map((entry) => join(entry.parentPath, entry.name));
+const EXAMPLES = SOURCES.filter((file) => file.startsWith("examples") && !file.includes("/dist/"));
 /** A citation such as "etcd-semantics 12.4 to 12.6" or "raft-notes sections 4 and 7". */
 const SECTIONS = /(etcd-semantics|raft-notes)(?: sections?)? (\d+(?:\.\d+)?(?:(?:, | and | to )\d+(?:\.\d+)?)*)/g;
 
@@ -135,30 +137,49 @@ describe("documents", () => {
     expect(read(METRICS_PAGE)).toBe(metricsText());
   });
 
-  test("the README, the guides and the example open a replica in one way, and stop it in one way", () => {
-    const [readme, ...services] = ["README.md", "docs/guide/getting-started.md", "examples/web-service/server.js"];
-    const opening = (file: string) => /^const \{ env \}.*?node\.client\(\);$/ms.exec(read(file))![0];
-    for (const file of services) expect(opening(file), file).toBe(opening(readme));
-
-    // Only a service has requests and background work to end.
-    const OWN_WORK = /^.*(stop\.abort|server\.close|A web server).*\n/gm;
-    const shutdown = (file: string) => /^let isStopping.*?^\}\);$/ms.exec(read(file))![0].replaceAll(OWN_WORK, "");
-    for (const file of services) expect(shutdown(file), file).toBe(shutdown(readme));
+  test("the README, the guides and the examples open a replica with the same options", () => {
+    const defaults = [...PAGES, ...EXAMPLES].flatMap((file) => read(file).match(/const defaults = .*/g) ?? []);
+    const withoutGrace = defaults.map((line) => line.replace(/autopilot(: \{ graceMs: \w+ \})?,/, "autopilot: true,"));
+    expect(new Set(withoutGrace).size).toBe(1);
   });
 
-  test("no page or example has a signal handler that a second signal would miss", () => {
-    const files = [...PAGES, ...SOURCES.filter((file) => file.startsWith("examples"))];
-    expect(files.filter((file) => /process\.once\((signal|"SIG)/.test(read(file)))).toEqual([]);
+  test("only the guide to embedding has a signal handler, and a second signal does not miss it", () => {
+    const handlers = [...PAGES, ...EXAMPLES].flatMap((file) =>
+      (read(file).match(/process\.(on|once)\((signal|"SIG)/g) ?? []).map((call) => `${file}: ${call}`),
+    );
+    expect(handlers).toEqual(["docs/guide/embedding.md: process.on(signal"]);
+  });
+
+  test("the reference says of each variable whether `env` reads, refuses or ignores it", () => {
+    const tables = read("docs/reference/embedding.md").split("\n## ")[1]!.split("**These ").slice(1);
+    const listed = tables.map(
+      (text) =>
+        text
+          .match(/^\|.*/gm)!
+          .join()
+          .match(/(?<=`)[A-Z_]+(?=`)/g)!,
+    );
+    expect(listed.map((names) => names.map((name) => `QUORATE_${name}`).sort())).toEqual(
+      [Object.keys(READ), REFUSED, IGNORED].map((flags) => flags.flatMap(variablesOf).sort()),
+    );
+  });
+
+  test("the guide to frameworks prints the files of the NestJS example", () => {
+    for (const name of ["store.module.ts", "main.ts", "throttler-storage.ts"]) {
+      const code = read(`examples/nestjs/${name}`).replace(/^\/\*\*.*?\*\/\n/s, "");
+      expect(read("docs/guide/frameworks.md")).toContain(`// ${name}\n${code}\`\`\``);
+    }
   });
 
   test("the manifest and the compose file set the variables of Going to production, whatever the image is", () => {
     const page = read("docs/guide/production.md");
     for (const env of [MANIFEST_ENV, COMPOSE_ENV]) {
-      expect(Object.keys(env).sort()).toEqual(["BACKUP_URL", "CLIENT_URL", "DATA_DIR", "DISCOVERY", "PEER_URL"]);
-      for (const name of ["PEER_URL", "CLIENT_URL"]) expect(page).toContain(`| \`${name}\` | \`${env[name]}\``);
+      const urls = ["QUORATE_LISTEN_CLIENT_URLS", "QUORATE_LISTEN_PEER_URLS"];
+      expect(Object.keys(env).sort()).toEqual(["QUORATE_BACKUP_URL", "QUORATE_DATA_DIR", "QUORATE_DISCOVERY", ...urls]);
+      for (const name of urls) expect(page).toContain(`| \`${name}\` | \`${env[name]}\``);
     }
     // With 0.0.0.0, a replica advertises the address of its default route.
-    expect(page).toMatch(/^\| `PEER_URL` .* private address/m);
+    expect(page).toMatch(/^\| `QUORATE_LISTEN_PEER_URLS` .* private address/m);
   });
 
   test("the example's two manifests have the same Services, budget and container, so that one can replace the other", () => {

@@ -5,11 +5,19 @@ import { join } from "node:path";
 const MANIFEST = readFileSync("examples/web-service/kubernetes.yaml", "utf8");
 const COMPOSE = readFileSync("examples/web-service/compose.yaml", "utf8");
 
-/** Writes the files of Getting started as they are printed. */
-export function writeGuideFiles(dir: string): void {
-  const guide = readFileSync("docs/guide/getting-started.md", "utf8");
-  for (const [, code, name] of guide.matchAll(/^```js\n(\/\/ ([\w.]+\.mjs)\n.*?)^```$/gms))
+/** Writes the files of a guide as they are printed: each code block that begins with its file name. */
+export function writeGuideFiles(dir: string, page = "getting-started.md"): void {
+  const guide = readFileSync(join("docs/guide", page), "utf8");
+  for (const [, code, name] of guide.matchAll(/^```js\n(\/\/ ([\w.]+\.m?js)\n.*?)^```$/gms))
     writeFileSync(join(dir, name!), code!);
+}
+
+/** The first code block after these words. The page's path begins in docs/guide. */
+export function codeBlockAfter(page: string, words: string): string {
+  const [, after = ""] = readFileSync(join("docs/guide", page), "utf8").split(words);
+  const [, code] = /```\w+\n(.*?)```/s.exec(after) ?? [];
+  if (code === undefined) throw new Error(`${page} has no code after "${words}"`);
+  return code;
 }
 
 function variablesIn(text: string, pattern: RegExp): Readonly<Record<string, string>> {

@@ -38,8 +38,13 @@ async function deployment() {
       ],
     ]);
   const startReplica = (i: number, dir: string): Running => {
-    const cluster = { PEER_URL: peerUrl(i), DISCOVERY: discovery, BACKUP_URL: backupUrl, QUORATE_SECRET: SECRET };
-    const env = { ...cluster, DATA_DIR: dir, HOST: "127.0.0.1", PORT: String(port(i)) };
+    const cluster = {
+      QUORATE_LISTEN_PEER_URLS: peerUrl(i),
+      QUORATE_DISCOVERY: discovery,
+      QUORATE_BACKUP_URL: backupUrl,
+      QUORATE_SECRET: SECRET,
+    };
+    const env = { ...cluster, QUORATE_DATA_DIR: dir, HOST: "127.0.0.1", PORT: String(port(i)) };
     return start([], { env, program: ["examples/web-service/server.js"] });
   };
   const replicas = (): number[] => [...running.keys()].filter((i) => i !== SERVER);

@@ -38,9 +38,9 @@ class Deployment {
   exec(host: Host, line: string): Running {
     const env = {
       ...MANIFEST_ENV,
-      DATA_DIR: join(this.#root, host.name, MANIFEST_ENV.DATA_DIR!),
-      BACKUP_URL: this.backupUrl,
-      ZONE: host.name,
+      QUORATE_DATA_DIR: join(this.#root, host.name, MANIFEST_ENV.QUORATE_DATA_DIR!),
+      QUORATE_BACKUP_URL: this.backupUrl,
+      QUORATE_ZONE: host.name,
       QUORATE_SECRET: this.#secret,
       npm_config_update_notifier: "false",
     };
@@ -112,7 +112,7 @@ test.skipIf(!canMakeHosts)(
   async () => {
     const web = new Deployment();
     await web.install();
-    const hosts = await makeHosts(5, MANIFEST_ENV.DISCOVERY!.replace("dns:", ""));
+    const hosts = await makeHosts(5, MANIFEST_ENV.QUORATE_DISCOVERY!.replace("dns:", ""));
     const [one, two, three, four, five] = hosts as [Host, Host, Host, Host, Host];
     const doctor = (host: Host): Promise<Ran> => web.printed(host, /doctor/).ended;
 

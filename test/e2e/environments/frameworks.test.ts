@@ -5,18 +5,14 @@ import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { build } from "esbuild";
 import { expect, it, onTestFinished } from "vitest";
-import { temporaryDir } from "../../support/directory.ts";
+import { start, temporaryDir } from "../../support/cli.ts";
+import { codeBlockAfter, writeGuideFiles } from "../../support/guide.ts";
 import { openNode } from "../../support/node.ts";
 import { ROOT, run, withPackages } from "../../support/packages.ts";
+import { freeBlock } from "../../support/ports.ts";
 import { binaryOf, installed } from "../../support/registry.ts";
 
 const LONG_TIMEOUT = { timeout: 600_000 };
-
-/** The first code block after these words. */
-function codeBlockAfter(page: string, words: string): string {
-  const [, after] = readFileSync(join(ROOT, "docs/guide", page), "utf8").split(words);
-  return /```\w+\n([\s\S]*?)```/.exec(after ?? expect.fail(`no "${words}" in ${page}`))![1]!;
-}
 
 /** The guide's substitutions for Valtio. */
 const VALTIO = {
@@ -93,7 +89,7 @@ it("Jest tests browser code with jsdom", { ...LONG_TIMEOUT, tags: ["nightly"] },
   const tools = await installed("jest@30.5.2", "jest-environment-jsdom@30.5.2", "jest-fixed-jsdom@0.0.11");
   if (tools === undefined) return skip("needs Jest from npm's registry");
   const dir = temporaryDir();
-  writeFileSync(join(dir, "jest.config.json"), codeBlockAfter("testing.md", "**Tests with jsdom.**"));
+  writeFileSync(join(dir, "jest.config.json"), codeBlockAfter("../reference/embedding.md", "**Tests with jsdom.**"));
   withPackages(dir, "quorate");
   for (const name of ["jest", "jest-fixed-jsdom"])
     symlinkSync(join(tools, "node_modules", name), join(dir, "node_modules", name));
@@ -113,21 +109,77 @@ it("Jest tests browser code with jsdom", { ...LONG_TIMEOUT, tags: ["nightly"] },
   await run(dir, "node", "node_modules/jest/bin/jest.js", "--watchman=false", "--testTimeout=120000");
 });
 
-it("hot-reloaded code reuses the open member", async () => {
+/** A project with the files of the guide to frameworks. */
+function frameworkProject(...packages: readonly string[]): string {
   const dir = temporaryDir();
-  withPackages(dir, "quorate");
-  const code = codeBlockAfter("embedding.md", "## In Next.js and other frameworks");
-  expect(code).toContain('dir: "/var/lib/shop/data"');
-  writeFileSync(join(dir, "member.mjs"), code.replace('"/var/lib/shop/data"', JSON.stringify(join(dir, "data"))));
-  const program = `import { Node } from "quorate";
-    const [before, after] = [await import("./member.mjs?1"), await import("./member.mjs?2")];
-    await (await before.openMember()).client().put("greeting", "hello");
-    const member = await after.openMember();
-    console.log(await member.client().getText("greeting"));
-    await Node.open({ dir: "data" }).catch((error) => console.log(error.message));
-    await member.close();`;
-  writeFileSync(join(dir, "program.mjs"), program);
-  expect(await run(dir, "node", "program.mjs")).toMatch(/^hello\n.*keep the member in `globalThis`\n$/);
+  withPackages(dir, "quorate", ...packages);
+  writeGuideFiles(dir, "frameworks.md");
+  writeFileSync(join(dir, "package.json"), '{ "type": "module" }');
+  return dir;
+}
+
+it("two processes of Express share the limit of express-rate-limit, and stop at SIGTERM", async () => {
+  const [cwd, port] = [frameworkProject("express", "express-rate-limit"), await freeBlock(2)];
+  const apps = [0, 1].map((i) => start([], { cwd, env: { PORT: String(port + i) }, program: ["app.mjs"] }));
+  const url = (i: number): string => `http://127.0.0.1:${port + i}/login`;
+  for (const i of [0, 1]) await expect.poll(async () => (await fetch(url(i))).status).toBe(404);
+  const responses: Response[] = [];
+  for (const i of [0, 1, 0, 1]) responses.push(await fetch(url(i), { method: "POST" }));
+  const seen = responses.map(({ status, headers }) => `${status} ${headers.get("x-ratelimit-remaining")}`);
+  expect(seen).toEqual(["200 2", "200 1", "200 0", "429 0"]);
+  expect(Number(responses[3]!.headers.get("retry-after"))).toSatisfy((seconds: number) => seconds > 0 && seconds <= 60);
+  for (const app of apps) app.kill("SIGTERM");
+  for (const app of apps) expect(await app.ended).toMatchObject({ code: 0, stderr: "" });
+});
+
+it("the NestJS example compiles, passes its test, runs its schedule, and stops at SIGTERM", async () => {
+  const cwd = frameworkProject("@nestjs", "@types/node");
+  cpSync(join(ROOT, "examples/nestjs"), cwd, { recursive: true });
+  await run(cwd, process.execPath, join(ROOT, "node_modules/ts7/bin/tsc"));
+  expect(await run(cwd, process.execPath, "--test", "--test-reporter=tap", "dist/app.test.js")).toContain("# pass 1\n");
+
+  const service = join(cwd, "dist/mail.service.js");
+  writeFileSync(service, readFileSync(service, "utf8").replace("0 3 * * *", "* * * * * *"));
+  const env = { PORT: String(await freeBlock(1)) };
+  const app = start([], { cwd, env, program: ["dist/main.js"] });
+  await app.until(({ stdout }) => stdout.includes("mail to team"));
+  const { status, headers } = await fetch(`http://127.0.0.1:${env.PORT}/signups/ada`, { method: "POST" });
+  expect([status, headers.get("x-ratelimit-remaining")]).toEqual([201, "2"]);
+  await app.until(({ stdout }) => stdout.includes("mail to ada"));
+  app.kill("SIGTERM");
+  expect(await app.ended).toMatchObject({ code: 0, stderr: "" });
+});
+
+it("after an edit, Vite reuses the open node, and only the new worker takes jobs", async () => {
+  const dir = frameworkProject("vite");
+  const entry = `import { Queue } from "quorate";
+    import { openStore } from "./store.js";
+    import { startWorkers } from "./workers.js";
+    await startWorkers();
+    export const mails = new Queue((await openStore()).client, "queues/mail");`;
+  writeFileSync(join(dir, "entry.js"), entry);
+  const program = `import { readFileSync, writeFileSync } from "node:fs";
+    import { setTimeout as sleep } from "node:timers/promises";
+    import { createServer } from "vite";
+    const vite = await createServer({ ssr: { external: ["quorate"] }, server: { middlewareMode: true, ws: false }, logLevel: "error" });
+    const load = () => vite.ssrLoadModule("/entry.js");
+    const old = await load();
+    const until = async (holds) => { while (!(await holds(await old.mails.counts({ timeoutMs: 60_000 })))) await sleep(20); };
+    await until(({ workers }) => workers === 1);
+    const edited = readFileSync("workers.js", "utf8").replace("mail to", "new mail to");
+    // The watcher may not have found the file yet.
+    await until(async () => (await load()) !== old || void writeFileSync("workers.js", edited) || (await sleep(500)));
+    await (await load()).mails.addMany(Array(40).fill({ data: "ada" }));
+    await until(({ ready, running }) => ready + running === 0);
+    process.kill(process.pid, "SIGINT");`;
+  writeFileSync(join(dir, "dev.js"), program);
+  expect(await run(dir, process.execPath, "dev.js")).toBe("new mail to ada\n".repeat(40));
+});
+
+it("the error for a directory that this process has open already advises `globalThis`", async () => {
+  const dir = temporaryDir();
+  await openNode({ dir });
+  await expect(openNode({ dir })).rejects.toThrow("keep the member in `globalThis`");
 });
 
 it("the error for a bundled LevelDB, as in Next.js, names the setting to change", async () => {

@@ -9,7 +9,7 @@ import { acquireLock, listBackups, lockStatus } from "../../../src/index.ts";
 import { budget } from "../../support/budget.ts";
 import { type Running, start, temporaryDir } from "../../support/cli.ts";
 import { buildImage } from "../../support/dockerfile.ts";
-import { PROBE_PATHS, writeGuideFiles } from "../../support/guide.ts";
+import { codeBlockAfter, PROBE_PATHS, writeGuideFiles } from "../../support/guide.ts";
 import { openClient } from "../../support/node.ts";
 import { installPacked, ROOT, run } from "../../support/packages.ts";
 import { freeBlock } from "../../support/ports.ts";
@@ -41,12 +41,12 @@ async function deployment(size: number) {
   const backupUrl = `file:${root}/backups`;
   const startReplica = (i: number, { secret = "the first secret", file = "server.mjs" } = {}): Replica => {
     const env = {
-      DISCOVERY: Array.from({ length: size }, (_, other) => address(other, 1)).join(),
-      BACKUP_URL: backupUrl,
+      QUORATE_DISCOVERY: Array.from({ length: size }, (_, other) => address(other, 1)).join(),
+      QUORATE_BACKUP_URL: backupUrl,
       QUORATE_SECRET: secret,
-      DATA_DIR: join(root, String(i)),
-      CLIENT_URL: `ws://${address(i, 0)}`,
-      PEER_URL: `ws://${address(i, 1)}`,
+      QUORATE_DATA_DIR: join(root, String(i)),
+      QUORATE_LISTEN_CLIENT_URLS: `ws://${address(i, 0)}`,
+      QUORATE_LISTEN_PEER_URLS: `ws://${address(i, 1)}`,
       PORT: String(base + 3 * i + 2),
     };
     const process = start([], { cwd: project, env, program: [...SIGNALS_TWICE, file] });
@@ -124,11 +124,11 @@ test("the steps of the guide's Dockerfile make an image of a project with anothe
   await run(cwd, "node", "--eval", `import("${OTHER_DEPENDENCY}")`);
 
   const [executable, ...program] = command;
-  const variables = { ...env, PORT: String(port + 2), BACKUP_URL: `file:${root}/backups` };
+  const variables = { ...env, PORT: String(port + 2), QUORATE_BACKUP_URL: `file:${root}/backups` };
   const container = start([], { cwd, env: variables, executable: executable!, program });
   await expect.poll(() => run(cwd, healthCheck[0]!, ...healthCheck.slice(1)), { ...WAIT, interval: 1_000 }).toBe("");
   expect(await (await fetch(`http://127.0.0.1:${port + 2}/deposits/ada/a`, { method: "POST" })).text()).toBe("1\n");
-  expect(await run(cwd, "npx", "quorate", "get", "balances/ada", "--endpoints", env.CLIENT_URL!)).toBe(
+  expect(await run(cwd, "npx", "quorate", "get", "balances/ada", "--endpoints", env.QUORATE_LISTEN_CLIENT_URLS!)).toBe(
     "balances/ada\n1\n",
   );
   container.kill("SIGTERM");
@@ -202,24 +202,28 @@ test("three replicas answer a request that is open at SIGTERM, and survive a kil
 
   const all = [restarted, second, third];
   const reports = ({ process }: Replica): number => process.stdout.split("accounts: 1\n").length - 1;
-  const holder = async (): Promise<Replica | undefined> => {
-    const { holders } = await lockStatus(client, "locks/report");
-    return all.find(({ process }) => process.child.pid === holders[0]?.pid);
-  };
-  const killed = await vi.waitUntil(holder, WAIT);
+  const killed = await vi.waitUntil(() => all.find((replica) => reports(replica) > 0), WAIT);
   const others = all.filter((replica) => replica !== killed);
   const before = others.map(reports);
   killed.process.kill("SIGKILL");
   await expect.poll(() => deposit(others[0]!, "c"), WAIT).toBe("22\n");
   await expect.poll(() => others.map(reports), WAIT).not.toEqual(before);
+  const mails = (): string[] =>
+    [first, ...all].flatMap(({ process }) => process.stdout.match(/(?<=^mail to ada: your balance is )\d+/gm) ?? []);
+  // The kill may repeat a mail.
+  await expect.poll(() => new Set(mails()), WAIT).toEqual(new Set(["1", "2", "12", "22"]));
 });
 
 test("a replica that waits for its cluster exits with 0 at SIGTERM", async () => {
-  const env = { PORT: String(await freeBlock(1)), PEER_URL: "ws://127.0.0.1:0", DATA_DIR: temporaryDir() };
+  const env = {
+    PORT: String(await freeBlock(1)),
+    QUORATE_LISTEN_PEER_URLS: "ws://127.0.0.1:0",
+    QUORATE_DATA_DIR: temporaryDir(),
+  };
   const target = join(temporaryDir(), "not-a-directory");
   writeFileSync(target, "");
   const program = [...SIGNALS_TWICE, "server.mjs"];
-  const server = start([], { cwd: project, env: { ...env, BACKUP_URL: `file:${target}` }, program });
+  const server = start([], { cwd: project, env: { ...env, QUORATE_BACKUP_URL: `file:${target}` }, program });
   await expect.poll(async () => (await fetch(`http://127.0.0.1:${env.PORT}/readyz`)).status, WAIT).toBe(503);
   // Kubernetes must not restart it.
   expect((await fetch(`http://127.0.0.1:${env.PORT}/healthz`)).status).toBe(200);
@@ -228,42 +232,93 @@ test("a replica that waits for its cluster exits with 0 at SIGTERM", async () =>
 });
 
 test.for([
-  { source: "server.mjs", job: "bank.mjs", start: "const job = async ({ signal }) => {" },
-  { source: EXAMPLE, job: EXAMPLE, start: "const job = async ({ isOwner, signal, fencingToken }) => {" },
+  { source: "server.mjs", job: "jobs.mjs", start: "reports.work(async () => {" },
+  { source: EXAMPLE, job: EXAMPLE, start: 'log("heartbeat started", { fencingToken });' },
 ])("$source logs an error of its job, runs the job again, and passes the manifest's probes", async (files) => {
   const dir = join(project, `failing-${basename(files.source)}`);
   mkdirSync(dir);
-  for (const file of new Set([files.source, files.job])) {
-    const code = readFileSync(file === EXAMPLE ? join(ROOT, file) : join(project, file), "utf8");
-    const failing = code.replace(files.start, `$& throw new Error("a bug in the job");`);
-    writeFileSync(join(dir, basename(file).replace(/\.js$/, ".mjs")), failing);
-  }
+  writeGuideFiles(dir);
+  const code = readFileSync(files.job === EXAMPLE ? join(ROOT, EXAMPLE) : join(dir, files.job), "utf8");
+  const failing = code.replace(files.start, `$& console.log("runs"); throw new Error("a bug in the job");`);
+  writeFileSync(join(dir, basename(files.job).replace(/\.js$/, ".mjs")), failing);
   const replica = (await deployment(1)).startReplica(0, { file: join(dir, "server.mjs") });
-  await replica.process.until(({ stdout, stderr }) => (stdout + stderr).split("Error: a bug in the job").length > 2);
+  await replica.process.until(
+    ({ stdout, stderr }) => stdout.split("runs\n").length > 2 && stderr.includes("Error: a bug in the job"),
+  );
   for (const path of PROBE_PATHS) expect((await fetch(replica.url + path)).status, path).toBe(200);
   replica.process.kill("SIGTERM");
   expect(await replica.process.ended).toMatchObject({ code: 0 });
 });
 
-test("a connection that sends nothing does not keep a replica alive after SIGTERM", async () => {
-  const replica = (await deployment(1)).startReplica(0);
+/** Writes a copy of the guide's server with one line replaced, and returns its name. */
+function serverWith(name: string, line: RegExp, code: string): string {
+  const server = readFileSync(join(project, "server.mjs"), "utf8");
+  expect(server).toMatch(line);
+  writeFileSync(join(project, name), server.replace(line, code));
+  return name;
+}
+
+const STOPS = {
+  exitOnSignals: () => "server.mjs",
+  "the handler of the guide to embedding": () =>
+    serverWith(
+      "handler.mjs",
+      /^node\.exitOnSignals.*/m,
+      codeBlockAfter("embedding.md", "### Handle the signals yourself"),
+    ),
+};
+
+test.for(Object.entries(STOPS))("%s answers an open request, cuts a silent connection, and seals", async ([, file]) => {
+  const { startReplica } = await deployment(2);
+  const replica = startReplica(0, { file: file() });
   await ready(replica);
+  const client = await openClient({ endpoints: replica.endpoint });
+  const lock = await acquireLock(client, "locks/users/ada");
+  const open = deposit(replica, "a");
+  await expect.poll(async () => (await lockStatus(client, "locks/users/ada")).waiters, WAIT).toHaveLength(1);
   const silent = connect(Number(new URL(replica.url).port), "127.0.0.1");
   const closed = once(silent, "close");
   await once(silent, "connect");
   // The server accepts connections in their order, so it has the silent one when it responds on a later one.
   await once(request(`${replica.url}/readyz`, { agent: false }).end(), "response");
   replica.process.kill("SIGTERM");
+  await expect.poll(() => get(replica, "/readyz").catch(() => "refused"), WAIT).not.toBe("ready\n");
+  await lock[Symbol.asyncDispose]();
+  expect(await open).toBe("1\n");
   expect(await replica.process.ended).toMatchObject({ code: 0 });
   await closed;
+
+  const successor = startReplica(1);
+  await ready(successor);
+  expect(await deposit(successor, "b")).toBe("2\n");
+});
+
+test("the guide's shell commands start three replicas, whose process ids it can kill", {
+  ...LONG,
+  tags: ["nightly"],
+}, async () => {
+  const base = await freeBlock(9);
+  const commands = codeBlockAfter("getting-started.md", "## Run three replicas")
+    .replaceAll(/\b740(\d)\b/g, (_, i) => String(base + Number(i)))
+    .replaceAll(/\b808(\d)\b/g, (_, i) => String(base + 5 + Number(i)));
+  const script = `${commands} trap 'kill $first $second $third; wait; exit 0' TERM; wait`;
+  const shell = start([], { cwd: project, executable: "sh", program: ["-c", script] });
+  const at = (i: number) => ({
+    process: shell,
+    url: `http://127.0.0.1:${base + 6 + i}`,
+    endpoint: `127.0.0.1:${base + 2 * i}`,
+  });
+  await threeVoters([0, 1, 2].map(at));
+  shell.kill("SIGTERM");
+  // The output ends only when the replicas have exited too.
+  expect(await shell.ended).toMatchObject({ code: 0 });
 });
 
 test("the line for metrics and the commands for a wrong delete work as printed", LONG, async () => {
   const [line] = /^if \(url === "\/metrics"\).*$/m.exec(PRODUCTION)!;
-  const server = readFileSync(join(project, "server.mjs"), "utf8");
-  writeFileSync(join(project, "monitored.mjs"), server.replace(/^async function respond.*$/m, `$&\n${line}`));
+  const file = serverWith("monitored.mjs", /^async function respond.*$/m, `$&\n${line}`);
   const { startReplica, backupUrl } = await deployment(1);
-  const replica = startReplica(0, { file: "monitored.mjs" });
+  const replica = startReplica(0, { file });
   await ready(replica);
   const metrics = await fetch(`${replica.url}/metrics`);
   // Prometheus 3 rejects a response without a type.

@@ -1,15 +1,15 @@
 /**
- * Unusual installations: Yarn's zip archives, and a single executable application.
+ * Unusual installations: Yarn's zip archives, pnpm, and a single executable application.
  *
  * @module-tag nightly
  */
-import { cpSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { build } from "esbuild";
 import { expect, it } from "vitest";
 import { temporaryDir } from "../../support/directory.ts";
 import { ROOT, run, withPackages } from "../../support/packages.ts";
-import { installed } from "../../support/registry.ts";
+import { binaryOf, installed } from "../../support/registry.ts";
 
 const PROGRAM = join(ROOT, "test/e2e/package/program.mjs");
 const LONG_TIMEOUT = { timeout: 600_000 };
@@ -44,6 +44,20 @@ it("works when installed by Yarn with its default settings", LONG_TIMEOUT, async
   expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
   // This command's library has peer dependencies, which Yarn enforces.
   expect(await yarn("quorate", "certs", "init", "certs", "--hosts", "localhost")).toContain("ca.key");
+});
+
+it("works when installed by pnpm with the README's setting", LONG_TIMEOUT, async ({ skip }) => {
+  const pnpm = await binaryOf(`@pnpm/exe.${process.platform}-${process.arch}`, "12.32.0", "pnpm");
+  if (pnpm === undefined) return skip("needs pnpm from npm's registry");
+  const dir = temporaryDir();
+  await run(ROOT, "npm", "pack", "--ignore-scripts", "--pack-destination", dir);
+  const [file] = readdirSync(dir);
+  writeFileSync(join(dir, "package.json"), "{}");
+  writeFileSync(join(dir, "pnpm-workspace.yaml"), /allowBuilds: [^`]+/.exec(readFileSync("README.md", "utf8"))![0]);
+  await run(dir, pnpm, "add", `./${file}`, "--store-dir", temporaryDir());
+  cpSync(PROGRAM, join(dir, "program.mjs"));
+  const printed = await run(dir, "node", "program.mjs", "node_modules/quorate/dist/cli/main.js");
+  expect(printed).toBe("watched built\ncommand jobs/1 built\npage 200\ndata built\nrestored built\n");
 });
 
 it("works in a single executable, with `level` beside it", LONG_TIMEOUT, async () => {

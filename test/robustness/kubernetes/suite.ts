@@ -50,7 +50,7 @@ export async function loseNode(cluster: Cluster, node: string, claim?: string): 
   await cluster.replaceMachine(node);
   if (claim !== undefined)
     await cluster.run(commandsOf(KUBERNETES_PAGE, "volume was on the dead node", { CLAIM: claim }));
-  await cluster.run(commandsOf(KUBERNETES_PAGE, "## A dead node", { NODE: node }));
+  await cluster.run(commandsOf(KUBERNETES_PAGE, "tell Kubernetes to replace the pod", { NODE: node }));
 }
 
 /** A mount must keep the permissions that quorate has set. */

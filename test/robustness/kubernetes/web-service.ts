@@ -204,7 +204,8 @@ async function loseTwoNodes(cluster: Cluster): Promise<void> {
       .join(),
   );
   await cluster.run(commandsOf(KUBERNETES_PAGE, "If the nodes of two voters are dead", { POD, ADDRESSES }));
-  for (const { node } of dead) await cluster.run(commandsOf(KUBERNETES_PAGE, "## A dead node", { NODE: node! }));
+  for (const { node } of dead)
+    await cluster.run(commandsOf(KUBERNETES_PAGE, "tell Kubernetes to replace the pod", { NODE: node! }));
   await settled(cluster, 3);
 }
 

@@ -5,12 +5,12 @@ import { lostDeposits, overlappingHolders } from "./checks.ts";
 const at = (time: number, process: string, event: string, fencingToken = 0) => ({ time, process, event, fencingToken });
 
 test.each([
-  ["one after the other", [at(2, "a", "cron stopped", 1), at(2, "b", "cron started", 2)], 0],
-  ["after the first was killed", [at(2, "a", "killed"), at(3, "b", "cron started", 2)], 0],
-  ["at the same time", [at(2, "b", "cron started", 2), at(3, "a", "cron stopped", 1)], 1],
-  ["with a token that has not grown", [at(2, "a", "cron stopped", 1), at(3, "b", "cron started", 1)], 1],
+  ["one after the other", [at(2, "a", "heartbeat stopped", 1), at(2, "b", "heartbeat started", 2)], 0],
+  ["after the first was killed", [at(2, "a", "killed"), at(3, "b", "heartbeat started", 2)], 0],
+  ["at the same time", [at(2, "b", "heartbeat started", 2), at(3, "a", "heartbeat stopped", 1)], 1],
+  ["with a token that has not grown", [at(2, "a", "heartbeat stopped", 1), at(3, "b", "heartbeat started", 1)], 1],
 ])("two holders of a lock, %s", (_, events, violations) => {
-  expect(overlappingHolders([at(1, "a", "cron started", 1), ...events])).toHaveLength(violations);
+  expect(overlappingHolders([at(1, "a", "heartbeat started", 1), ...events])).toHaveLength(violations);
 });
 
 test.each([

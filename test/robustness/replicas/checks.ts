@@ -2,12 +2,12 @@
 import type { LogEvent } from "./platform.ts";
 
 /**
- * Checks the service's log: no two processes were inside the same lock or the cron job at once, and fencing tokens only
+ * Checks the service's log: no two processes were inside the same lock or the leader's task at once, and fencing tokens only
  * grew. All processes share one clock.
  */
 export function overlappingHolders(events: readonly LogEvent[]): string[] {
   const holds: { lock: string; process: string; token: number; from: number; until: number }[] = [];
-  for (const { event, user = "cron", process, time, fencingToken: token = 0 } of events) {
+  for (const { event, user = "heartbeat", process, time, fencingToken: token = 0 } of events) {
     if (event.endsWith(" started")) holds.push({ lock: user, process, token, from: time, until: Infinity });
     if (event.endsWith(" stopped")) {
       const hold = holds.findLast((each) => each.process === process && each.lock === user && each.token === token);

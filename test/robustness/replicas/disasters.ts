@@ -123,15 +123,19 @@ export const DISASTERS: Readonly<Record<string, (run: Run, store: StoreName) => 
     }
   }),
 
-  recreate: scenario(4, async (run) => {
-    const { platform, load, step } = run;
-    load.mayFail = true;
-    await step("the strategy Recreate, while each pod has an open request until it is killed", async () => {
-      platform.replicas.forEach(keepBusy);
-      await stopAll(platform, platform.replicas, 10_000);
-      await comeBack(run, 4);
-    });
-  }),
+  recreate: scenario(
+    4,
+    async (run) => {
+      const { platform, load, step } = run;
+      load.mayFail = true;
+      await step("the strategy Recreate, while each pod has an open request, and is killed after 10 s", async () => {
+        platform.replicas.forEach(keepBusy);
+        await stopAll(platform, platform.replicas, 10_000);
+        await comeBack(run, 4);
+      });
+    },
+    (platform) => (platform.hasDefaultGrace = true),
+  ),
 
   "kill-all": scenario(3, (run) =>
     run.step("all replicas are killed. After one command, at most one interval is lost", async () => {

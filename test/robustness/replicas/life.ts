@@ -92,9 +92,9 @@ async function deploy({ platform, step, allHaveFlags }: Run): Promise<void> {
     }
     await platform.settled(3);
     await allHaveFlags();
-    const lastOfCron = () => platform.events.findLast(({ event }) => event.startsWith("cron"));
-    const runsCron = ({ label }: Replica) => lastOfCron()?.process === label && lastOfCron()?.event === "cron started";
-    await platform.until("a new replica runs the cron job", () => platform.replicas.some(runsCron));
+    const last = () => platform.events.findLast(({ event }) => event.startsWith("heartbeat"));
+    const leads = ({ label }: Replica) => last()?.process === label && last()?.event === "heartbeat started";
+    await platform.until("a new replica runs the leader's task", () => platform.replicas.some(leads));
   });
 }
 

@@ -12,7 +12,7 @@ const { isMainThread } = require("node:worker_threads");
 
 require("../../support/preload-in-threads.cjs")(__filename);
 
-const { REPLICA_NAME, REPLICA_ADDRESSES, REPLICA_REROUTE, REPLICA_BACKUP_MS, DATA_DIR, HOST } = process.env;
+const { REPLICA_NAME, REPLICA_ADDRESSES, REPLICA_REROUTE, REPLICA_BACKUP_MS, QUORATE_DATA_DIR, HOST } = process.env;
 os.hostname = () => REPLICA_NAME;
 const { lookup } = dns;
 dns.lookup = async (host, options) => {
@@ -30,7 +30,7 @@ net.Socket.prototype.connect = function (...args) {
 };
 
 const { fdatasync } = fs;
-fs.fdatasync = (fd, done) => fs.existsSync(`${DATA_DIR}.hung`) || fdatasync(fd, done);
+fs.fdatasync = (fd, done) => fs.existsSync(`${QUORATE_DATA_DIR}.hung`) || fdatasync(fd, done);
 
 if (isMainThread) {
   const { Node } = require("quorate");
@@ -39,7 +39,8 @@ if (isMainThread) {
   Node.open = (options) => {
     // The service always has a backup target, but some scenarios test a cluster without one.
     const backup = REPLICA_BACKUP_MS && { ...options.backup, intervalMs: Number(REPLICA_BACKUP_MS) };
-    opened = open({ ...options, backup, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) });
+    const autopilot = process.env.REPLICA_DEFAULT_GRACE ? true : options.autopilot;
+    opened = open({ ...options, autopilot, backup, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) });
     return opened;
   };
   process.on("message", async ({ blockMs, idleMs, times = 0, megabytes = 0, deletes }) => {

@@ -97,6 +97,8 @@ export class Platform {
   readonly problems: string[] = [];
   /** The limit of each connection through a proxy, in each direction. */
   bytesPerSecond = Infinity;
+  /** The service's own `graceMs` needs 30 s for a stop. A platform that allows only Docker's 10 s needs the default. */
+  hasDefaultGrace = false;
   /** Undefined if the replicas dial each other directly. */
   #proxies: Server[] | undefined;
   /** The addresses of the machines that a partition cuts off from the others, from the load and from the object store. */
@@ -190,23 +192,26 @@ export class Platform {
       REPLICA_ADDRESSES: join(this.#root, "dns.json"),
       HOST: address,
       PORT: "0",
-      DATA_DIR: dir,
-      PEER_URL: `ws://${address}:${this.#peerPort}`,
+      QUORATE_DATA_DIR: dir,
+      QUORATE_LISTEN_PEER_URLS: `ws://${address}:${this.#peerPort}`,
       QUORATE_SECRET: this.#secret,
-      DISCOVERY: "dns:web-peers",
+      QUORATE_DISCOVERY: "dns:web-peers",
       ...this.#backupEnv(),
-      ZONE: zone,
+      QUORATE_ZONE: zone,
+      REPLICA_DEFAULT_GRACE: this.hasDefaultGrace ? "1" : undefined,
       REPLICA_REROUTE: this.#proxies && JSON.stringify(Object.fromEntries(routes)),
       NODE_OPTIONS: `--require ${JSON.stringify(MACHINE)}`,
     };
     const child = spawn(process.execPath, [SERVICE], { env, stdio: ["ignore", "pipe", "pipe", "ipc"] });
     const replica = new Replica(machine, child);
     this.#setReplicas([...this.replicas, replica]);
-    createInterface(child.stderr!).on("line", (line) => this.note(`${replica.label} ${line}`));
+    createInterface(child.stderr!).on("line", (line) => {
+      if (line.includes("the background task heartbeat has failed")) this.problems.push(`${replica.label} ${line}`);
+      this.note(`${replica.label} ${line}`);
+    });
     createInterface(child.stdout!).on("line", (line) => {
       const event: LogEvent = { ...JSON.parse(line), process: replica.label };
       if (!this.#isolated.includes(address)) this.events.push(event);
-      if (event.event === "job failed") this.problems.push(`${replica.label} ${line}`);
       replica.port ??= event.port;
       if (event.user === undefined) this.note(`${replica.label} ${line}`);
     });
@@ -226,7 +231,7 @@ export class Platform {
     const server = this.#store;
     if (server === undefined) return {};
     const url = server.urlOf("web", this.#proxies && this.#peerPort + 1);
-    return { ...server.env, BACKUP_URL: url, REPLICA_BACKUP_MS: String(BACKUP_INTERVAL_MS) };
+    return { ...server.env, QUORATE_BACKUP_URL: url, REPLICA_BACKUP_MS: String(BACKUP_INTERVAL_MS) };
   }
 
   async startReady(machine?: Machine): Promise<Replica> {

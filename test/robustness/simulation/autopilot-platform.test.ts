@@ -372,7 +372,7 @@ describe("zones", () => {
   });
 });
 
-/** The list in docs/guide/embedding.md. Hazards 7 and 13 in autopilot-hazards.test.ts test its other lines. */
+/** The last list in docs/reference/autopilot.md. Hazards 7 and 13 in autopilot-hazards.test.ts test its other lines. */
 describe("what still stops a cluster", () => {
   async function expectStopped(rig: Rig, host: string, advice = /quorate recover/): Promise<void> {
     await rig.until(() => advice.test(rig.stateOf(host).reason ?? ""), 15_000);
