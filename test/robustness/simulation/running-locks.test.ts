@@ -108,12 +108,14 @@ describe("close() of a replica", () => {
   );
 
   test.each([
-    ["close()", undefined, undefined, 5_000],
-    ["an earlier handover()", undefined, 2_000, 3_000],
-    ["a handover() long ago", undefined, 15_000, 1_000],
-    ["another closeTimeoutMs", 12_000, undefined, 3_000],
-  ])("stops waiting in time after %s, and lets the lock expire", async (_, closeTimeoutMs, handoverMs, waitMs) => {
-    const rig = await started(2, THREE, withSettings({ closeTimeoutMs }));
+    ["close()", {}, undefined, 7_000],
+    ["an earlier handover()", {}, 2_000, 5_000],
+    ["a handover() long ago", {}, 15_000, 1_000],
+    ["a short closeTimeoutMs", { closeTimeoutMs: 4_000 }, undefined, 3_000],
+    ["a long closeTimeoutMs", { closeTimeoutMs: 24_000 }, undefined, 8_000],
+    ["another graceMs", { graceMs: 1_000 }, undefined, 3_000],
+  ])("stops waiting in time after %s, and lets the lock expire", async (_, settings, handoverMs, waitMs) => {
+    const rig = await started(2, THREE, withSettings(settings));
     const job = await startJob(rig, clientOf(rig, "a"), FOR_EVER, (client, work) => withLock(client, NAME, work));
     const next = withLock(clientOf(rig, "b"), NAME, () => {});
     if (handoverMs !== undefined) {
@@ -230,7 +232,7 @@ describe("when all replicas stop", () => {
       await startJob(rig, clientOf(rig, "a"), FOR_EVER);
       for (const host of THREE) void rig.replicas[how](host);
       // Docker kills a process after ten seconds.
-      await rig.until(() => isSealed(rig), 7_000);
+      await rig.until(() => isSealed(rig), how === "close" ? 7_500 : 9_500);
     },
   );
 
