@@ -10,13 +10,14 @@ import type { Response, ResultOf, StatusResult } from "../../../src/protocol/res
 import { healthResponse } from "../../../src/server/etcd/http.ts";
 import type { ServerOptions } from "../../../src/server/options.ts";
 import { QuotaEnforcer } from "../../../src/server/quota/enforcer.ts";
+import { memberQuotas } from "../../../src/server/quota/quota.ts";
 import { SimulatedWorld } from "../../../src/testing/index.ts";
 import { responseOf } from "../../support/client-rig.ts";
 import { failure } from "../../support/failure.ts";
 import { ScriptedCluster } from "../../support/scripted-cluster.ts";
 import { testSeed } from "../../support/seed.ts";
 import { serviceOf } from "../../support/service.ts";
-import { Member } from "../../support/state.ts";
+import { Member, put as putCommand } from "../../support/state.ts";
 
 const QUOTA = 20_000;
 
@@ -369,4 +370,14 @@ describe("QuotaEnforcer", () => {
     expect(() => enforcer.admit(request)).toThrow();
     expect(ends.length).toBe(2);
   });
+});
+
+test("a store in memory counts the record of a renewed key's start", () => {
+  const member = new Member();
+  member.apply(putCommand("key", "", { ttl: 60 }));
+  const { machine } = member;
+  const [, , heap] = memberQuotas({ isDiskInMemory: true }, 0, { machine, otherRecordBytes: 0 });
+  const before = heap.liveBytes;
+  machine.timestamps.ttlClock.renewed(machine.lessor.at(1)!);
+  expect([before > 0, heap.liveBytes]).toEqual([true, 2 * before]);
 });
