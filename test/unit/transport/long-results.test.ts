@@ -125,23 +125,23 @@ describe("over a WebSocket", () => {
   });
 
   test("if more reads arrive than the link carries, most of what it carries returns", async () => {
-    const result = { ...HUGE, kvs: HUGE.kvs.slice(0, 600) };
+    // 1 MB, so the link carries two thirds of the reads.
+    const result = { ...HUGE, kvs: HUGE.kvs.slice(0, 100) };
     const { rig, channel } = await open({
       rejectBacklogBytes: PAGE_WINDOW_BYTES,
       handle: async () => responseOf(result),
     });
-    const read = (ms: number) =>
-      channel.call(GET, { timeoutMs: ms }).then(
-        () => 1,
-        () => 0,
-      );
-    const startedAt = rig.world.clock.now();
-    await rig.settle(Promise.all([timeoutMs, timeoutMs, timeoutMs].map(read)));
-    const eachMs = (rig.world.clock.now() - startedAt) / 3;
+    rig.world.network.throttle("server", "client", 3.3e6);
     const calls = [];
-    for (; calls.length < 80; await rig.world.runFor(eachMs / 2)) calls.push(read(Math.ceil(8 * eachMs)));
+    for (; calls.length < 110; await rig.world.runFor(200))
+      calls.push(
+        channel.call(GET, { timeoutMs: 5_000 }).then(
+          () => 1,
+          () => 0,
+        ),
+      );
     const returned = await rig.settle(Promise.all(calls));
-    expect(returned.slice(40, 70).reduce((a, b) => a + b)).toBeGreaterThanOrEqual(10);
+    expect(returned.slice(60, 90).reduce((a, b) => a + b)).toBeGreaterThanOrEqual(15);
   });
 
   test("a cancelled result stops, and frees the window for the next", async () => {
