@@ -36,8 +36,8 @@ const keyOf = (i: number): string => `rates/${process.pid}/${i % keys}`;
 type Limiter = (key: string) => Promise<boolean>;
 
 async function onRedis(dir: string): Promise<Limiter> {
-  const require = createRequire(join(dir, "index.js"));
-  const [{ Redis }, { RateLimiterRedis }] = [require("ioredis"), require("rate-limiter-flexible")];
+  const load = createRequire(join(dir, "index.js"));
+  const [{ Redis }, { RateLimiterRedis }] = [load("ioredis"), load("rate-limiter-flexible")];
   const storeClient = new Redis(`redis://${values.endpoint}`);
   const limiter = new RateLimiterRedis({ storeClient, points: limit, duration: WINDOW_MS / 1_000 });
   // A denial rejects with a result, and a failure with an error.
