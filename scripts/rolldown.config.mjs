@@ -136,7 +136,7 @@ const withoutOptionChecks = {
       : null,
 };
 
-/** The two scripts of the web UI. The whole page must stay below 100 KB, compressed. */
+/** The two scripts of the web UI. The whole page must stay below 115 KB, compressed. */
 export const UI = ["src/ui/start.ts", "src/ui/main.tsx"].map((input) => {
   const options = forBrowsers(input, { format: "iife", strict: true, comments: false });
   // These calls are shorter than those of the automatic runtime.

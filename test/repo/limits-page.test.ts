@@ -59,6 +59,10 @@ const CONSTANTS: Record<string, readonly [name: string, file: string]> = {
   "calls that wait for a connection or a retry": ["WAITING_MAX", "client/retry-loop.ts"],
   "size of these waiting calls": ["WAITING_BYTES_MAX", "client/retry-loop.ts"],
   "waiting calls of `increment` and `rateLimit`": ["WAITING_BYTES_MAX", "concurrency/counters/shared-update.ts"],
+  "each of the three caches of `increment` and `rateLimit`: last values": [
+    "CACHE_BYTES_MAX",
+    "concurrency/counters/bounded-cache.ts",
+  ],
   "open windows in a key of `rateLimit`": ["WINDOWS_MAX", "concurrency/counters/windows.ts"],
   "time between two retries": ["TURN_MS", "client/retry-queue.ts"],
 };
