@@ -149,7 +149,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
     const result = await write(op.delete(key), seen, "Key deleted");
     if (result !== undefined) setDeleting(result === "conflict" ? result : undefined);
   };
-  const shownError = readError ?? pastError ?? error;
+  const shownError = readError ?? pastError;
   if (known === undefined || isRefusal(readError) || (past !== undefined && old === undefined)) {
     return (
       <div class="panel">
@@ -171,6 +171,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
         </details>
       )}
       <ErrorBanner error={shownError} />
+      <ErrorBanner error={error} />
       <div class="columns">
         <section aria-label="Value">
           <div class="bar">

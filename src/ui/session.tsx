@@ -235,22 +235,34 @@ const PLAIN_WORDS: Partial<Record<ErrorCode, string>> = {
   FUTURE_REVISION: "The store has not reached this revision.",
 };
 
-const mayLackQuorum = (error: unknown): error is StoreError =>
-  StoreError.is(error) && (["NO_LEADER", "TIMEOUT"].includes(error.code) || "missingMembers" in error.details);
+/** A timeout may have other causes, which the return of a quorum does not end. */
+function lacksQuorum(error: StoreError, { isStale, leader }: UiSession): boolean {
+  const isTimeout = error.code === "TIMEOUT" || error.code === "DEADLINE_EXCEEDED";
+  return (
+    error.code === "NO_LEADER" || "missingMembers" in error.details || (isTimeout && (isStale || leader === undefined))
+  );
+}
 
-/** Whether the cluster has had a quorum since this error. Nothing retries a failed write, so its error would stay. */
-function useRecovery(client: Client | undefined, error: Error | undefined): boolean {
-  const [ended, setEnded] = useState<Error>();
+/**
+ * The error, if it came from a lost quorum, and the quorum has returned since. Nothing retries a failed write, so its
+ * error would stay.
+ */
+function useEndedOutage(session: UiSession | undefined, error: Error | undefined): StoreError | undefined {
+  const outage = useRef<StoreError | undefined>(undefined);
+  if (session !== undefined && StoreError.is(error) && lacksQuorum(error, session)) outage.current = error;
+  const current = outage.current === error ? outage.current : undefined;
+  const [ended, setEnded] = useState<StoreError>();
+  const client = session?.client;
   useEffect(() => {
-    if (client === undefined || !mayLackQuorum(error)) return undefined;
+    if (client === undefined || current === undefined) return undefined;
     const unmounted = new AbortController();
     const { signal } = unmounted;
     // Each user may list the members, and a linearizable read needs a quorum.
-    const probe = () => client.members.list({ linearizable: true, signal }).then(() => setEnded(error));
+    const probe = () => client.members.list({ linearizable: true, signal }).then(() => setEnded(current));
     void retryUntilDone(probe, signal, () => {});
     return () => unmounted.abort();
-  }, [client, error]);
-  return ended === error;
+  }, [client, current]);
+  return ended === current ? ended : undefined;
 }
 
 /** Shows an error. If authentication was just enabled, or the users have changed, shows the login form instead. */
@@ -260,11 +272,12 @@ export function ErrorBanner({ error }: { readonly error: Error | undefined }) {
   useEffect(() => {
     if (mustLogIn) session.showLogin();
   }, [mustLogIn]);
-  if (useRecovery(session?.client, error) && mayLackQuorum(error))
+  const ended = useEndedOutage(session, error);
+  if (ended !== undefined)
     return (
       <p class="muted" role="status">
         The cluster is available again. The last request{" "}
-        {error.outcome === "rejected" ? "has changed nothing" : "may or may not have been applied"}.
+        {ended.outcome === "rejected" ? "has changed nothing" : "may or may not have been applied"}.
       </p>
     );
   return error === undefined || mustLogIn ? null : (

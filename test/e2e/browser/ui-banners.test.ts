@@ -132,11 +132,14 @@ test.skipIf(BROWSER === undefined)("the error of a write without a quorum ends w
   const page = await browser.page();
   await page.clock.install();
   // The write leaves the page while it still offers writes, and reaches the member after the quorum is lost.
-  const isLost = Promise.withResolvers<void>();
+  const [isSent, isLost] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
   await page.routeWebSocket(/socket/, (socket) => {
     const server = socket.connectToServer();
     socket.onMessage(async (message) => {
-      if (message.includes("mine")) await isLost.promise;
+      if (message.includes("mine")) {
+        isSent.resolve();
+        await isLost.promise;
+      }
       server.send(message);
     });
   });
@@ -144,15 +147,17 @@ test.skipIf(BROWSER === undefined)("the error of a write without a quorum ends w
   await button(page, "Edit").click();
   await editor(page).fill("mine");
   await button(page, "Save").click();
+  await isSent.promise;
   await other!.close({ transferLeadership: false });
   await page.getByText("Data may be stale.").waitFor();
   isLost.resolve();
   await page.clock.fastForward(61_000);
   const error = page.getByRole("alert").filter({ hasText: /timed out|no leader/ });
-  await error.waitFor();
+  await button(page, "Saving …").waitFor({ state: "detached" });
+  await error.first().waitFor();
   await openNode(options[1]);
-  await page.getByText("The cluster is available again. The last request").waitFor();
+  await page.getByText("The cluster is available again. The last request may or may not").waitFor();
   await page.getByText("Data may be stale.").waitFor({ state: "detached" });
-  expect(await error.count()).toBe(0);
+  await expect.poll(() => error.count()).toBe(0);
   expect(await editor(page).inputValue()).toBe("mine");
 });
