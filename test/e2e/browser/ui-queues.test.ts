@@ -42,7 +42,8 @@ describeEachStore((begin) => {
   test("an operator finds why a job has failed, and retries it, with the keyboard alone", async () => {
     const store = await begin();
     const queue = new Queue(store.client, "queues/mail");
-    await queue.add({ to: "ada", password: "hunter2" }, { id: "invoice 7/ü", group: "ada" });
+    await queue.add({ to: "ada", password: "hunter2" }, { id: "invoice 7/ü" });
+    await queue.add({ to: "bob" }, { group: "bob" });
     await failAll(queue);
     const [stop, ran] = [new AbortController(), Promise.withResolvers<unknown>()];
     const workers = upTo(3).map(() => queue.work(({ data }) => ran.resolve(data), { signal: stop.signal }));
@@ -53,7 +54,7 @@ describeEachStore((begin) => {
     await expect.poll(() => queue.counts()).toMatchObject({ workers: 3 });
     await using _lock = await acquireLock(store.client, "pool/workers");
 
-    const { cursor } = (await failedOf(queue))[0]!;
+    const { cursor } = (await failedOf(queue)).find(({ group }) => group === undefined)!;
     const page = await open(store, `keys/queues/mail/${encodeURI(cursor)}`);
     await page.getByLabel("The value", { exact: true }).getByText("password").waitFor();
     expect(await page.locator("main").textContent()).not.toContain("hunter2");
@@ -64,8 +65,8 @@ describeEachStore((begin) => {
     await page.keyboard.press("5");
     await page.getByRole("region", { name: "queues/mail" }).getByText("3 workers").waitFor();
     expect(await page.getByRole("region").count()).toBe(1);
-    await pressByKeyboard(link(page, "1 failed"));
-    await page.getByRole("row", { name: /ada 1 \d{4}-.* the mail server said 550 .*"to": "ada"/ }).waitFor();
+    await pressByKeyboard(link(page, "2 failed"));
+    await page.getByRole("row", { name: /bob 1 \d{4}-.* the mail server said 550 .*"to": "bob"/ }).waitFor();
     await page.getByText(`Workers: ${process.pid}@${hostname()}, `).waitFor();
     expect(await page.locator("main").textContent()).not.toContain("hunter2");
     await pressByKeyboard(link(page, "invoice 7/ü"));
@@ -77,7 +78,7 @@ describeEachStore((begin) => {
     await pressByKeyboard(button(page, "Retry"));
     await page.getByText("Retried: the job is back in the queue.").waitFor();
     expect(await ran.promise).toEqual({ to: "ada", password: "hunter2" });
-    await link(page, "0 failed").waitFor();
+    await link(page, "1 failed").waitFor();
   });
 
   test("a queue without a worker opens from Keys, and its jobs are paged, run now and removed", async () => {

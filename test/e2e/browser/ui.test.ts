@@ -935,7 +935,8 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     for (const key of ["gone/a", "gone/b"]) await client.delete(key);
     await acquireLock(client, "jobs/nightly");
     const queue = new Queue(client, "queues/mail");
-    await queue.add({ to: "ada@example.org" }, { id: "invoice-7", group: "ada" });
+    await queue.add({ to: "ada@example.org" }, { id: "invoice-7" });
+    await queue.add({ to: "cy@example.org" }, { group: "cy" });
     await failAll(queue);
     await queue.add({ to: "bob@example.org" });
     for (const [colorScheme, width] of LOOKS) {
