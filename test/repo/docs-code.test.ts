@@ -69,12 +69,15 @@ describe.each(PAGES)("%s", (page) => {
       const node = await quorate.Node.open(code.includes(RUNNING) ? { listenClientUrl: "ws://127.0.0.1:0" } : {});
       onTestFinished(() => node.close());
       const text = await withFreePorts(code.replaceAll(RUNNING, (node.clientUrl ?? "").replace("ws://", "")));
-      const imports = text.match(/^import .*\n/gm)?.filter((line) => !/"(vitest|valibot|quorate)"/.test(line)) ?? [];
+      const imports = text.match(/^import .*\n/gm)?.filter((line) => !/"(vitest|quorate)"/.test(line)) ?? [];
+      // An example for users must import what it uses.
+      const imported = text.match(/(?<=^import .*)\w+(?=.* from "quorate")/gm) ?? [];
+      const names = Object.keys(quorate).filter((name) => page.includes("internals") || imported.includes(name));
       writeFileSync(
         file,
-        `import * as v from "valibot";\nimport { expect, vi } from "vitest";\nimport * as quorate from "../src/index.ts";\n` +
+        `import { expect, vi } from "vitest";\nimport * as quorate from "../src/index.ts";\n` +
           `${imports.join("")}export async function run(node) {\nconst tests = [];\n` +
-          `const test = (_, body) => tests.push(body());\nconst { ${Object.keys(quorate).join(", ")} } = quorate;\n` +
+          `const test = (_, body) => tests.push(body());\nconst { ${names.join(", ")} } = quorate;\n` +
           `const client = node.client();\nawait (async () => {\n${text.replace(/^import .*\n/gm, "")}})();\nawait Promise.all(tests);\n}\n`,
       );
       const home = process.cwd();
