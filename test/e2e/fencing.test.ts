@@ -127,7 +127,7 @@ async function writeBalance(...args) {
   await accounts[write](...args);
   console.log("written");
 }
-${codeAfter("# Fencing", "js")}
+${codeAfter("# Fencing", "js").replace(/^import .*/, "")}
 await deposit(id, Number(amount)).catch((error) => console.log(error.code ?? error.message));
 await Promise.all([client.close(), accounts.close()]);`;
 

@@ -7,7 +7,7 @@ import { failure } from "../support/failure.ts";
 import { processWarnings } from "../support/warnings.ts";
 
 const [, WAY_OUT] = /^```ts\n([\s\S]*?)^```$/m.exec(readFileSync("docs/operations/configuration.md", "utf8"))!;
-const { code } = transformSync(`return async (client) => { ${WAY_OUT} }`, { loader: "ts" });
+const { code } = transformSync(`return async (client) => { ${WAY_OUT!.replace(/^import .*/, "")} }`, { loader: "ts" });
 const wayOut: (client: Client) => Promise<void> = new Function("StoreError", code)(StoreError);
 
 async function fill(client: Client, from: number, to: number): Promise<void> {

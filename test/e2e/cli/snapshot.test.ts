@@ -16,7 +16,7 @@ import { freeBlock } from "../../support/ports.ts";
 const PAGE = readFileSync("docs/operations/backup-and-restore.md", "utf8").replaceAll(/ \\\n +/g, " ");
 /** The commands in the guide's code blocks from this heading on, without `quorate`. */
 const commandsFrom = (heading: string): string[][] =>
-  [...PAGE.split(`## ${heading}\n`)[1]!.matchAll(/^(?:npx )?quorate (.+?)(?: &)?$/gm)].map(([, line]) =>
+  [...PAGE.split(`## ${heading}\n`)[1]!.matchAll(/^(?:env -i \S+ )?(?:npx )?quorate (.+?)(?: &)?$/gm)].map(([, line]) =>
     line!.split(" "),
   );
 
@@ -93,7 +93,7 @@ test("the guide's recipe brings deleted keys back into a running replica, and ke
   const [restore, serve, mirror] = commandsFrom("Only some keys").map((words) =>
     words.map((word) =>
       word
-        .replace('"$BACKUP_URL"', url)
+        .replace('"$QUORATE_BACKUP_URL"', url)
         .replace(/^\/tmp\//, "")
         .replace("balances/", "shop/")
         .replace(/^2026-.*/, `${revision}`)

@@ -16,7 +16,7 @@ import { installPacked } from "../../support/packages.ts";
 
 const PRODUCTION = readFileSync("docs/guide/production.md", "utf8");
 const EMERGENCIES = readFileSync("docs/operations/backup-and-restore.md", "utf8");
-const COMMANDS = (PRODUCTION + EMERGENCIES).match(/npx quorate [^`\n]+/g)!;
+const COMMANDS = (PRODUCTION + EMERGENCIES).match(/(env -i \S+ )?npx quorate [^`\n]+/g)!;
 const WAIT = { timeout: 180_000, interval: 1_000 };
 const NODE = `'${process.execPath}'`;
 

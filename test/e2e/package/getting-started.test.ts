@@ -32,6 +32,7 @@ interface Replica {
   readonly process: Running;
   readonly url: string;
   readonly endpoint: string;
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 /** Returns a function that starts the replica with this number. All share one discovery and one backup target. */
@@ -50,7 +51,7 @@ async function deployment(size: number) {
       PORT: String(base + 3 * i + 2),
     };
     const process = start([], { cwd: project, env, program: [...SIGNALS_TWICE, file] });
-    return { process, url: `http://${address(i, 2)}`, endpoint: address(i, 0) };
+    return { process, url: `http://${address(i, 2)}`, endpoint: address(i, 0), env };
   };
   return { startReplica, backupUrl };
 }
@@ -62,8 +63,6 @@ const probe = (replica: Replica): Promise<string> => get(replica, "/readyz", { s
 const deposit = async ({ url }: Replica, id: string): Promise<string> =>
   (await fetch(`${url}/deposits/ada/${id}`, { method: "POST" })).text();
 const ready = (replica: Replica) => expect.poll(() => probe(replica), WAIT).toBe("ready\n");
-const quorate = (args: readonly string[]): Running =>
-  start(args, { cwd: project, program: [...SIGNALS_TWICE, "node_modules/.bin/quorate"] });
 
 const clientOf = (replicas: readonly Replica[]) => openClient({ endpoints: replicas.map(({ endpoint }) => endpoint) });
 
@@ -335,13 +334,15 @@ test("the line for metrics and the commands for a wrong delete work as printed",
   const [dir, port] = [join(temporaryDir(), "restored"), await freeBlock(1)];
   const [, commands] = /## Only some keys.*?```sh\n(.*?)\n```/s.exec(EMERGENCIES)!;
   const [restore, serve, mirror] = commands!
-    .replace('"$BACKUP_URL"', backupUrl)
     .replace(/--to 2026\S+/, `--to ${header.revision}`)
     .replaceAll("/tmp/old-keys", dir)
     .replaceAll("127.0.0.1:7900", `127.0.0.1:${port}`)
     .replaceAll("127.0.0.1:7400", replica.endpoint)
     .split("\n")
-    .map((command) => command.replaceAll(/^npx quorate | &$/g, "").split(" "));
+    .map((command) => command.replace("npx quorate", "node node_modules/.bin/quorate").replace(/ &$/, ""));
+  // As in a container, the commands get the replica's variables.
+  const quorate = (line: string): Running =>
+    start([], { cwd: project, env: replica.env!, executable: "sh", program: ["-c", `exec ${line}`] });
   // The revision is in the target after the next upload.
   await expect.poll(() => quorate(restore!).ended, { ...WAIT, interval: 1_000 }).toMatchObject({ code: 0 });
   quorate(serve!);
