@@ -83,7 +83,7 @@ describe.each(PAGES)("%s", (page) => {
       const home = process.cwd();
       const dir = temporaryDir();
       const said: string[] = [];
-      const log = vi.spyOn(console, "log").mockImplementation((...words) => void said.push(words.join(" ")));
+      const log = vi.spyOn(console, "log").mockImplementation((...words) => void said.push(words.map(String).join(" ")));
       onTestFinished(() => {
         log.mockRestore();
         process.chdir(home);
