@@ -292,6 +292,29 @@ test.for(Object.entries(STOPS))("%s answers an open request, cuts a silent conne
   expect(await deposit(successor, "b")).toBe("2\n");
 });
 
+test.for([
+  { source: "Going to production", path: "/deposits/ada/a" },
+  { source: EXAMPLE, path: "/balances/ada" },
+])(
+  "with the grace of $source, a deposit that waits for a crashed holder's lock outlasts SIGTERM",
+  { tags: ["nightly"] },
+  async ({ source, path }) => {
+    const line = codeBlockAfter("production.md", "## Give a stop enough time");
+    const file = source === EXAMPLE ? join(ROOT, source) : serverWith("patient.mjs", /^const defaults.*/m, line);
+    const replica = (await deployment(1)).startReplica(0, { file });
+    await expect.poll(async () => (await fetch(`${replica.url}/readyz`)).status, WAIT).toBe(200);
+    const client = await openClient({ endpoints: replica.endpoint });
+    // A crashed holder leaves this key, and nobody renews its lease.
+    const { id: lease } = await client.lease.grant(10);
+    await client.put(`locks/users/ada/${lease.toString(16)}`, "", { lease });
+    const open = fetch(replica.url + path, { method: "POST" });
+    await expect.poll(async () => (await lockStatus(client, "locks/users/ada")).waiters, WAIT).toHaveLength(1);
+    replica.process.kill("SIGTERM");
+    expect((await open).status).toBe(200);
+    expect(await replica.process.ended).toMatchObject({ code: 0 });
+  },
+);
+
 test("the guide's shell commands start three replicas, whose process ids it can kill", {
   ...LONG,
   tags: ["nightly"],

@@ -292,8 +292,14 @@ export const REPLICA_MUTANTS: readonly Mutant[] = [
   job(
     "job-holds-seal",
     "a function that never ends prevents the seal",
-    { in: "nextExit", find: "Math.min(deadline, now + sealWaitMsOf(config))", replace: "Infinity" },
+    { in: "nextExit", find: "Math.min(deadline, now + config.sealWaitMs)", replace: "Infinity" },
     "does not prevent the seal",
+  ),
+  job(
+    "seal-ignores-grace",
+    "the seal comes in the middle of a longer grace",
+    { in: "configOf", find: "sealWaitMsOf(autopilot)", replace: "sealWaitMsOf({})" },
+    "as long as graceMs says",
   ),
   job(
     "quorum-leaves-job",

@@ -225,6 +225,17 @@ describe("when all replicas stop", () => {
     expect(rig.replicas.failures).toEqual([]);
   });
 
+  test("the seal waits for a function as long as graceMs says", async () => {
+    const rig = await started(8, THREE, (replicas) => ({
+      ...withBackup()(replicas),
+      ...withSettings({ graceMs: 13_000 })(replicas),
+    }));
+    const job = await startJob(rig, clientOf(rig, followersOf(rig)[0]!), 12_000);
+    for (const host of THREE) void rig.replicas.handover(host);
+    expect(await rig.world.settle(job.result, 13_000)).toBe("written");
+    await rig.until(() => isSealed(rig), 500);
+  });
+
   test.each(["close", "handover"] as const)(
     "a function that never ends does not prevent the seal: %s()",
     async (how) => {

@@ -41,6 +41,7 @@ export const CONFIG: Config = {
   authority: { kind: "manual" },
   policy: { voters: 3, standbys: 2, listed: undefined, swapAfterMs: 5_000, stabilizationMs: 1_000 },
   closeTimeoutMs: 20_000,
+  sealWaitMs: 9_000,
   hasBackup: false,
   backupIntervalMs: 0,
   advice: {
