@@ -21,7 +21,7 @@ const { values } = flags({
     result: { type: "string", default: "allowed" },
     keys: { type: "string", default: "1" },
     callers: { type: "string", default: "1" },
-    /** The callers share so many clients, as if they ran in so many replicas. */
+    /** The callers share this many clients, as if they ran in as many replicas. */
     clients: { type: "string", default: "1" },
     seconds: { type: "string", default: "5" },
     warmup: { type: "string", default: "1" },

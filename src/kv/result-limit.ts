@@ -25,7 +25,7 @@ export class ResultLimit {
 
   /**
    * `bytes` is the limit, or 0 if no caller waits for the result. `heldBytesMax` is a second limit, in which each
-   * key-value counts with its overhead even in a page: an embedded client makes objects of them.
+   * key-value counts with its overhead even in a chunk: an embedded client makes objects of them.
    */
   constructor(bytes: number, countsOnlyBytes: boolean = false, heldBytesMax: number = Infinity) {
     this.#countsOnlyBytes = countsOnlyBytes;

@@ -2,7 +2,7 @@
 import { EMPTY } from "../base/bytes.ts";
 import type { KeyValue } from "../protocol/key-value.ts";
 import type { RangeRequest, SortTarget } from "../protocol/requests.ts";
-import type { PagedRead } from "./paged-read.ts";
+import type { ChunkedRead } from "./chunked-read.ts";
 import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
 import { type Store, sizeOf } from "./store.ts";
@@ -71,10 +71,10 @@ export class SortedRecords {
   }
 
   /** Adds the first `limit` records to `read`, as far as the result limit allows. Call it once, after the last `add`. */
-  *addTo(read: PagedRead): Slices<void> {
+  *addTo(read: ChunkedRead): Slices<void> {
     const [{ keys }, budget] = [this.#store, this.#budget];
     const sorted = this.#resultLimit.wanted ? yield* this.#sort() : [];
-    // Each record is freed as the pages grow, so that the values of a sort are not in memory twice.
+    // Each record is freed as the chunks grow, so that the values of a sort are not in memory twice.
     sorted.splice(this.#limit);
     for (sorted.reverse(); sorted.length > 0;) {
       const { key, kv } = sorted.pop()!;

@@ -235,7 +235,7 @@ class FieldTable<T extends object> {
   rekey(value: T, by: Rekey): T {
     const moved = { ...value } as Properties;
     for (const { name, field } of this.#fields) {
-      // Not from `moved`: a spread does not copy the getters of a class, such as `PagedList.kvs`.
+      // Not from `moved`: a spread does not copy the getters of a class, such as `ChunkedList.kvs`.
       const part = (value as Properties)[name];
       if (field.rekey !== undefined && isSome(part)) moved[name] = field.rekey(part, by);
     }

@@ -8,7 +8,7 @@ import { ownReport, quorumLoss, type ReplicaFacts } from "./facts.ts";
 
 /** Milliseconds between two calls of discovery, or two reads of the backup target, while the replica has no leader. */
 export const SEARCH_INTERVAL_MS = 1_000;
-/** A replica dials only so many discovered addresses, because any replica that it reaches tells it the members. */
+/** A replica dials only this many discovered addresses, because any replica that it reaches tells it the members. */
 export const DISCOVERED_MAX = 32;
 /** Milliseconds between two calls of discovery on the leader, which looks for a second cluster. */
 const RECHECK_INTERVAL_MS = 10_000;

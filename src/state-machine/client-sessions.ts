@@ -13,8 +13,8 @@ import { StoreError } from "../base/errors.ts";
 import { revision } from "../base/ids.ts";
 import { NumberMap } from "../base/number-map.ts";
 import { type Budget, type Slices, sortInSlices } from "../kv/time-slicing.ts";
+import { countIn } from "../protocol/chunked-results.ts";
 import { decodeError, decodeResult, encodeError, encodeResult } from "../protocol/codec.ts";
-import { countIn } from "../protocol/paged-results.ts";
 import type { Result } from "../protocol/responses.ts";
 import type { Envelope } from "./command.ts";
 import {

@@ -5,7 +5,7 @@
  * usage: npm run test:model -- [CASE...] [--seconds S] [--worlds N]
  *   CASE         default: all cases that `npm run test:all` runs
  *   --seconds S  CPU time for each case (default: 3600)
- *   --worlds N   stops a case after so many worlds. 100 million take about 10 GB (default: 100000000)
+ *   --worlds N   stops a case after this many worlds. 100 million take about 10 GB (default: 100000000)
  */
 
 import { count, flags, whole } from "../../scripts/arguments.ts";

@@ -71,7 +71,7 @@ describe.each(PAGES)("%s", (page) => {
       const text = await withFreePorts(code.replaceAll(RUNNING, (node.clientUrl ?? "").replace("ws://", "")));
       const imports = text.match(/^import .*\n/gm)?.filter((line) => !/"(vitest|quorate)"/.test(line)) ?? [];
       // An example for users must import what it uses.
-      const imported = text.match(/(?<=^import .*)\w+(?=.* from "quorate")/gm) ?? [];
+      const imported: string[] = text.match(/(?<=^import .*)\w+(?=.* from "quorate")/gm) ?? [];
       const names = Object.keys(quorate).filter((name) => page.includes("internals") || imported.includes(name));
       writeFileSync(
         file,
@@ -83,7 +83,9 @@ describe.each(PAGES)("%s", (page) => {
       const home = process.cwd();
       const dir = temporaryDir();
       const said: string[] = [];
-      const log = vi.spyOn(console, "log").mockImplementation((...words) => void said.push(words.map(String).join(" ")));
+      const log = vi
+        .spyOn(console, "log")
+        .mockImplementation((...words) => void said.push(words.map(String).join(" ")));
       onTestFinished(() => {
         log.mockRestore();
         process.chdir(home);

@@ -9,7 +9,7 @@ import type { ResponseHeader } from "../../protocol/key-value.ts";
 import { clientSchema } from "../call-context.ts";
 
 export interface LockStatusOptions extends RequestOptions {
-  /** Reads only so many of the oldest keys. Default: all. */
+  /** Reads only this many of the oldest keys. Default: all. */
   readonly limit?: number | undefined;
   /** Reads the member's own copy, which needs no quorum, but may be stale. Default false. */
   readonly serializable?: boolean | undefined;

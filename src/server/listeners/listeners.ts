@@ -43,7 +43,7 @@ export class Listeners {
     if (this.#options.localSecret !== undefined) await this.peerClients.open();
     if (url === undefined) return;
     const service = this.#service;
-    const page = new UiEndpoint(service, this.#options);
+    const uiEndpoint = new UiEndpoint(service, this.#options);
     this.#listener = new ClientListener(service, {
       network,
       url,
@@ -53,9 +53,9 @@ export class Listeners {
       budget: this.#options.budget,
       http2: this.#options.etcdApi,
       grpcAdmission: () => this.etcd.grpcAdmission,
-      page,
+      uiEndpoint,
       onRequest: (exchange) => {
-        if (!page.serve(exchange)) this.etcd.serve(exchange);
+        if (!uiEndpoint.serve(exchange)) this.etcd.serve(exchange);
       },
     });
     const listening = await this.#listener.listen();

@@ -22,7 +22,7 @@ export interface ClientListenerOptions extends SessionOptions {
   readonly http2?: boolean | undefined;
   readonly grpcAdmission?: (() => GrpcAdmission) | undefined;
   /** The member's web UI. Default: none. */
-  readonly page?: UiEndpoint | undefined;
+  readonly uiEndpoint?: UiEndpoint | undefined;
   /** Receives HTTP requests that are not WebSocket upgrades. Default: they get 404. */
   readonly onRequest?: (exchange: HttpExchange) => void;
 }
@@ -161,7 +161,7 @@ export class ClientListener {
 
   /** Returns the address with the real port. Rejects with `ADDRESS_IN_USE` or `BAD_CONFIG`. */
   async listen(): Promise<string> {
-    const { network, url, allowedOrigins, maxFrameBytes, page, onRequest, budget, http2, grpcAdmission } =
+    const { network, url, allowedOrigins, maxFrameBytes, uiEndpoint, onRequest, budget, http2, grpcAdmission } =
       this.#options;
     const listener = await network.listen({
       url,
@@ -173,8 +173,8 @@ export class ClientListener {
       handshakeBytes: HELLO_BYTES_MAX,
       reservedFds: RESERVED_FDS,
       allowedOrigins,
-      isOurHost: page?.isOurHost,
-      checkUiRequest: page?.checkOrigin,
+      isOurHost: uiEndpoint?.isOurHost,
+      checkUiRequest: uiEndpoint?.checkOrigin,
       onConnection: (connection) => this.#onConnection(connection),
       ...(onRequest === undefined ? {} : { onRequest }),
     });
@@ -195,6 +195,10 @@ export class ClientListener {
 
   #onConnection(connection: Connection): void {
     const { certificateName: name } = connection;
-    this.#sessions.accept(connection, name === undefined ? ANONYMOUS : { name }, this.#options.page?.guard(connection));
+    this.#sessions.accept(
+      connection,
+      name === undefined ? ANONYMOUS : { name },
+      this.#options.uiEndpoint?.guard(connection),
+    );
   }
 }

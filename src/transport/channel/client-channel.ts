@@ -26,6 +26,7 @@ import {
   type WatchStream,
   type WatchStreamOptions,
 } from "../../protocol/channel.ts";
+import { WHOLE_BYTES_MAX } from "../../protocol/chunked-results.ts";
 import {
   decodeError,
   decodeResponse,
@@ -39,14 +40,15 @@ import {
   type ServerHello,
 } from "../../protocol/codec.ts";
 import { type Credentials, mustReauthenticate, type SecretSource } from "../../protocol/identity.ts";
-import { WHOLE_BYTES_MAX } from "../../protocol/paged-results.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, ResultOf } from "../../protocol/responses.ts";
 import { decodeFrame, MESSAGE_OVERHEAD } from "../frame.ts";
 import { type Connection, ReceiveProgress } from "../network.ts";
+import { CHUNK_WINDOW_BYTES, ChunkDecoder } from "./chunk-decoder.ts";
 import {
   CALL_HEADER,
   CANCELLABLE,
+  CHUNK_HEADER,
   FOR_LOCK,
   FRAME_BYTES,
   FROM_CLIENT,
@@ -54,13 +56,11 @@ import {
   FrameWriter,
   LOGIN_BYTES_MAX,
   OPERATION_BYTES,
-  PAGE_HEADER,
   RESPONSE_HEADER,
   readLeader,
   WINDOW_BYTES_MAX,
 } from "./client-wire.ts";
 import { currentCredentials, externalToken } from "./credentials.ts";
-import { PAGE_WINDOW_BYTES, PageDecoder } from "./page-decoder.ts";
 import { isSafeToRetry, type PendingCall, PendingCalls } from "./pending-calls.ts";
 
 export interface ChannelOptions {
@@ -177,7 +177,7 @@ export function connectChannel(connection: Connection, options: ChannelOptions):
       );
     };
     const writer = new FrameWriter(64);
-    writer.plain(FROM_CLIENT.hello, encodeClientHello(PROTOCOL_VERSION, PAGE_WINDOW_BYTES));
+    writer.plain(FROM_CLIENT.hello, encodeClientHello(PROTOCOL_VERSION, CHUNK_WINDOW_BYTES));
     connection.send(writer.finish());
   }).finally(forget);
 }
@@ -200,7 +200,7 @@ class SocketChannel implements ClientChannel {
   /** Each call carries the maximum response size that its caller accepts. */
   readonly #pending: PendingCalls<number>;
   readonly #watching = new Map<number, OpenWatch>();
-  readonly #pages: PageDecoder;
+  readonly #chunks: ChunkDecoder;
   /** Messages for the next frame. */
   #outbox: QueuedMessage[] = [];
   #lastWatch = 1;
@@ -233,7 +233,7 @@ class SocketChannel implements ClientChannel {
     this.#connection = connection;
     this.#arriving = new ReceiveProgress(connection);
     this.#clock = options.clock;
-    this.#pages = new PageDecoder(options.clock, (bytes) => this.#enqueue((writer) => writer.pageCredit(bytes)));
+    this.#chunks = new ChunkDecoder(options.clock, (bytes) => this.#enqueue((writer) => writer.chunkCredit(bytes)));
     this.#log = options.log;
     this.#hello = hello;
     this.clusterId = hello.clusterId;
@@ -250,7 +250,7 @@ class SocketChannel implements ClientChannel {
       maxCalls: this.#maxCalls,
       maxBytes: Math.min(options.maxCallBytes ?? 64 << 20, hello.maxCallBytes),
       givenUp: ({ number, isSent }) => {
-        this.#pages.forget(number);
+        this.#chunks.forget(number);
         if (isSent) this.#enqueue((writer) => writer.cancel(number));
       },
     });
@@ -341,7 +341,8 @@ class SocketChannel implements ClientChannel {
       this.#enqueue((writer, now) => {
         // The call may have failed before its request was sent, and its caller was told that it was not sent.
         if (this.#pending.get(call.number) !== call) return;
-        const flags = (options.signal ? CANCELLABLE : 0) | (options.isForLock && this.#hello.sendsPages ? FOR_LOCK : 0);
+        const flags =
+          (options.signal ? CANCELLABLE : 0) | (options.isForLock && this.#hello.sendsChunks ? FOR_LOCK : 0);
         writer.call(call.number, options.timeoutMs, flags, options.operation, body);
         this.#pending.sent(call, now);
       }, OPERATION_BYTES + body.length);
@@ -483,8 +484,8 @@ class SocketChannel implements ClientChannel {
     if (this.#isResuming) this.#resumed();
     try {
       decodeFrame(frame, (message) => this.#onMessage(message));
-      // A page has a frame of its own. V8 would run a major GC after every few megabytes of them.
-      if (frame[MESSAGE_OVERHEAD] === FROM_SERVER.page) this.#pages.after(() => detachBuffer(frame));
+      // A chunk has a frame of its own. V8 would run a major GC after every few megabytes of them.
+      if (frame[MESSAGE_OVERHEAD] === FROM_SERVER.chunk) this.#chunks.after(() => detachBuffer(frame));
     } catch (error) {
       this.#onMalformed(error);
     }
@@ -506,10 +507,10 @@ class SocketChannel implements ClientChannel {
       this.onLeader?.(this.leader);
       return;
     }
-    if (type === FROM_SERVER.page && message.length > PAGE_HEADER) {
+    if (type === FROM_SERVER.chunk && message.length > CHUNK_HEADER) {
       const [call, list] = [get32(message, 1), get32(message, RESPONSE_HEADER)];
       const pending = this.#pending.get(call);
-      this.#pages.add(call, list, message.subarray(PAGE_HEADER), pending?.more, pending?.options.inPlace);
+      this.#chunks.add(call, list, message.subarray(CHUNK_HEADER), pending?.more, pending?.options.inPlace);
       return;
     }
     const isEvents = type === FROM_SERVER.events;
@@ -528,7 +529,7 @@ class SocketChannel implements ClientChannel {
     const pending = this.#pending.get(call);
     // The call has already failed on this side.
     if (pending === undefined) return;
-    const bytes = message.length - RESPONSE_HEADER + this.#pages.bytesOf(call);
+    const bytes = message.length - RESPONSE_HEADER + this.#chunks.bytesOf(call);
     let error: StoreError;
     if (type === FROM_SERVER.error) error = decodeError(message, RESPONSE_HEADER);
     else if (bytes <= pending.more) {
@@ -541,7 +542,7 @@ class SocketChannel implements ClientChannel {
         details: { bytes, maxReceiveBytes: pending.more },
       });
     }
-    this.#pages.forget(call);
+    this.#chunks.forget(call);
     this.#pending.end(pending);
     const isOver = this.#isAuthenticated && error.code === "UNAUTHENTICATED" && mustReauthenticate(error.message);
     pending.reject(isOver ? this.#reauthenticate() : error);
@@ -549,13 +550,13 @@ class SocketChannel implements ClientChannel {
 
   /** The response has arrived, so neither the deadline nor the end of the connection fails the call any more. */
   #onResponse(pending: PendingCall<number>, message: Uint8Array): void {
-    // A lock's result has no pages, and must not wait until those of others are decoded.
+    // A lock's result has no chunks, and must not wait until those of others are decoded.
     const mustCut = message.length > WHOLE_BYTES_MAX && pending.options.isForLock === true;
-    const pages = mustCut ? new PageDecoder(this.#clock, () => {}) : this.#pages;
+    const chunks = mustCut ? new ChunkDecoder(this.#clock, () => {}) : this.#chunks;
     const response = mustCut
-      ? pages.cut(pending.number, message, RESPONSE_HEADER, this.#hello)
+      ? chunks.cut(pending.number, message, RESPONSE_HEADER, this.#hello)
       : decodeResponse(message, this.#hello, RESPONSE_HEADER, "short key-values");
-    const decoding = pages.complete(pending.number, response);
+    const decoding = chunks.complete(pending.number, response);
     this.#pending.end(pending);
     if (decoding === undefined) pending.resolve(response);
     else {

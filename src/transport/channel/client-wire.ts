@@ -3,11 +3,11 @@
  * its type (`FROM_CLIENT`, `FROM_SERVER`). These fields follow, each with its length in bytes:
  *
  *    client                                      server
- *    hello   version, [window for pages]    ->
+ *    hello   version, [window for chunks]    ->
  *                                           <-   hello     version, ids, limits
  *    call    call: 4 | timeout in ms: 4 | flags: 1 | [operation: 24] | request ->
- *                                           <-   page      call: 4 | list: 4 | key-values
- *    pageCredit  bytes: 4                   ->
+ *                                           <-   chunk      call: 4 | list: 4 | key-values
+ *    chunkCredit  bytes: 4                   ->
  *                                           <-   response  call: 4 | response
  *                                           <-   error     call: 4 | error
  *    cancel  call: 4                        ->
@@ -23,8 +23,8 @@
  *
  * - call: the client chooses a number that is unique among its calls in flight. A write that must be applied
  *   exactly once has an operation id: client id, sequence, lowest unacknowledged sequence.
- * - page: key-values of the response that follows, which then has none. `list` counts the ranges and deletes of a
- *   transaction. The client returns "pageCredit" for the bytes of the key-values (result-window.ts).
+ * - chunk: key-values of the response that follows, which then has none. `list` counts the ranges and deletes of a
+ *   transaction. The client returns "chunkCredit" for the bytes of the key-values (result-window.ts).
  * - watch: streams are numbered like calls. The client closes one with "cancel", the server with "error".
  * - credit: flow control. The server may send as many bytes of events as the window allows. The client returns
  *   credit for what it has read.
@@ -38,7 +38,7 @@ import { detachBuffer, EMPTY, put32, readCounter, viewOf, writeCounter } from ".
 import { memberId } from "../../base/ids.ts";
 import { Slab } from "../../base/slab.ts";
 import type { LeaderChange, OperationId } from "../../protocol/channel.ts";
-import { PAGE_HEADROOM, type Page } from "../../protocol/pages.ts";
+import { CHUNK_HEADROOM, type Chunk } from "../../protocol/chunks.ts";
 import { MESSAGE_OVERHEAD } from "../frame.ts";
 
 export const FROM_CLIENT = {
@@ -51,19 +51,19 @@ export const FROM_CLIENT = {
   credit: 7,
   login: 8,
   user: 9,
-  pageCredit: 10,
+  chunkCredit: 10,
 } as const;
-export const FROM_SERVER = { hello: 1, response: 2, error: 3, pong: 4, events: 5, leader: 6, page: 7 } as const;
+export const FROM_SERVER = { hello: 1, response: 2, error: 3, pong: 4, events: 5, leader: 6, chunk: 7 } as const;
 
 /** The header size of a call in bytes, without its operation id. */
 export const CALL_HEADER = 10;
 /** The header size of a response in bytes. */
 export const RESPONSE_HEADER = 5;
-/** The header size of a page in bytes. */
-export const PAGE_HEADER: number = PAGE_HEADROOM - MESSAGE_OVERHEAD;
+/** The header size of a chunk in bytes. */
+export const CHUNK_HEADER: number = CHUNK_HEADROOM - MESSAGE_OVERHEAD;
 export const CANCELLABLE = 1;
 export const HAS_OPERATION = 2;
-/** A lock depends on the call, so its result is sent whole, and not behind the pages of others. */
+/** A lock depends on the call, so its result is sent whole, and not behind the chunks of others. */
 export const FOR_LOCK = 4;
 export const OPERATION_BYTES = 24;
 /** The flag of a "watch" message. */
@@ -136,8 +136,8 @@ export class FrameWriter {
     put32(this.#bytes, at + 4, bytes);
   }
 
-  pageCredit(bytes: number): void {
-    this.#numbered(FROM_CLIENT.pageCredit, bytes, 5);
+  chunkCredit(bytes: number): void {
+    this.#numbered(FROM_CLIENT.chunkCredit, bytes, 5);
   }
 
   /** Writes a message without a number: a hello, a login, a ping, a pong or the leader. */
@@ -180,10 +180,10 @@ export class FrameWriter {
   }
 }
 
-/** A frame with only this page, in the page's own memory. */
-export function pageFrame(call: number, list: number, { bytes, end }: Page): Uint8Array {
+/** A frame with only this chunk, in the chunk's own memory. */
+export function chunkFrame(call: number, list: number, { bytes, end }: Chunk): Uint8Array {
   put32(bytes, 0, end - MESSAGE_OVERHEAD);
-  bytes[MESSAGE_OVERHEAD] = FROM_SERVER.page;
+  bytes[MESSAGE_OVERHEAD] = FROM_SERVER.chunk;
   put32(bytes, MESSAGE_OVERHEAD + 1, call);
   put32(bytes, MESSAGE_OVERHEAD + RESPONSE_HEADER, list);
   return bytes.subarray(0, end);

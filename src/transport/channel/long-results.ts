@@ -1,10 +1,10 @@
 /** Converts a result with many key-values in slices. All at once would block the application's event loop. */
 import type { Clock } from "../../platform/clock.ts";
 import { TimeSlice } from "../../platform/time-slice.ts";
+import { chunksIn, listsOf, withKeyValues } from "../../protocol/chunked-results.ts";
 import { readKeyValue } from "../../protocol/common-messages.ts";
 import type { KeyValue } from "../../protocol/key-value.ts";
 import { MsgpackReader } from "../../protocol/msgpack.ts";
-import { listsOf, pagesIn, withKeyValues } from "../../protocol/paged-results.ts";
 import type { Result } from "../../protocol/responses.ts";
 import { StoredKeyValue } from "../../protocol/stored-key-value.ts";
 
@@ -46,8 +46,8 @@ export class SlicedDecoder {
   }
 }
 
-/** Makes the key-values that the application gets from the pages of one result. They share no bytes with the pages. */
-export class ReceivedPages {
+/** Makes the key-values that the application gets from the chunks of one result. They share no bytes with the chunks. */
+export class ReceivedChunks {
   readonly #lists = new Map<number, KeyValue[]>();
 
   /** `list` is the index in `listsOf`. For `inPlace`, see `CallOptions`. Throws `RangeError` for malformed bytes. */
@@ -65,13 +65,13 @@ export class ReceivedPages {
   }
 }
 
-/** Decodes the pages of a result in this thread, and frees them. */
-export function* receiveInSteps(result: Result, inPlace?: boolean): Generator<undefined, ReceivedPages, undefined> {
-  const received = new ReceivedPages();
+/** Decodes the chunks of a result in this thread, and frees them. */
+export function* receiveInSteps(result: Result, inPlace?: boolean): Generator<undefined, ReceivedChunks, undefined> {
+  const received = new ReceivedChunks();
   for (const [list, each] of listsOf(result).entries()) {
-    for (const page of pagesIn(each)) {
-      received.add(list, page.keyValues, inPlace);
-      page.free();
+    for (const chunk of chunksIn(each)) {
+      received.add(list, chunk.keyValues, inPlace);
+      chunk.free();
       yield;
     }
   }

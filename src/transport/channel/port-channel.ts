@@ -27,7 +27,7 @@ import type { Identity } from "../../protocol/identity.ts";
 import { isRead } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, ResultOf } from "../../protocol/responses.ts";
-import { CONVERTED_AT_ONCE_MAX, ReceivedPages } from "./long-results.ts";
+import { CONVERTED_AT_ONCE_MAX, ReceivedChunks } from "./long-results.ts";
 import { isSafeToRetry, PendingCalls } from "./pending-calls.ts";
 import {
   type CallKind,
@@ -206,7 +206,7 @@ class PortChannel implements RetirableChannel {
   readonly #id: number;
   readonly #calls: PendingCalls<undefined>;
   /** By the number of their call. */
-  readonly #parts = new Map<number, ReceivedPages>();
+  readonly #parts = new Map<number, ReceivedChunks>();
   readonly #watching = new Map<number, WatchReceiver>();
   readonly #closed = Promise.withResolvers<void>();
   readonly closed: Promise<void> = this.#closed.promise;
@@ -290,7 +290,7 @@ class PortChannel implements RetirableChannel {
       // The caller has given up.
       if (call === undefined) return;
       if (message[0] === "part") {
-        const parts = this.#parts.get(number) ?? new ReceivedPages();
+        const parts = this.#parts.get(number) ?? new ReceivedChunks();
         this.#parts.set(number, parts);
         parts.add(message[4].list, message[4].bytes, call.options.inPlace);
         return;

@@ -8,6 +8,8 @@ import { NumberMap } from "../../base/number-map.ts";
 import type { Clock } from "../../platform/clock.ts";
 import { LARGEST_LIMITS } from "../../platform/limits.ts";
 import type { CallOptions, ServedWatch, WatchSender, WatchStreamOptions } from "../../protocol/channel.ts";
+import { bytesIn, isLong } from "../../protocol/chunked-results.ts";
+import type { Chunk } from "../../protocol/chunks.ts";
 import {
   decodeRequest,
   decodeWatchRequest,
@@ -16,8 +18,6 @@ import {
   type Stamp,
 } from "../../protocol/codec.ts";
 import type { Identity } from "../../protocol/identity.ts";
-import { bytesIn, isLong } from "../../protocol/paged-results.ts";
-import type { Page } from "../../protocol/pages.ts";
 import { ruleOf } from "../../protocol/request-table.ts";
 import type { Request } from "../../protocol/requests.ts";
 import type { Response, Result } from "../../protocol/responses.ts";
@@ -154,9 +154,9 @@ export class PortListener {
       if (kind !== "other" && bytesIn(result) > UNSPLIT_BYTES_MAX)
         await this.#sendInParts(message, response, signal!, lateAt);
       else if (isLong(result)) {
-        // The result of a write never waits. It has pages only so that the application can decode it in slices.
+        // The result of a write never waits. It has chunks only so that the application can decode it in slices.
         const finish = (rest: Result): void => this.#respond(message, { header, result: rest });
-        this.#results.write.send({ result, sendPage: this.#pageSender(message, "write"), finish });
+        this.#results.write.send({ result, sendChunk: this.#chunkSender(message, "write"), finish });
       } else this.#respond(message, response);
     } catch (error) {
       this.#send(["error", id, number, body.length, toPlainError(error), kind]);
@@ -170,8 +170,8 @@ export class PortListener {
     this.#send(["response", id, number, body.length, bytes, kind], transferOf(bytes));
   }
 
-  #pageSender([, id, number]: CallMessage, window: WindowName): ResultTransfer["sendPage"] {
-    return (list: number, { count, keyValues: bytes }: Page) =>
+  #chunkSender([, id, number]: CallMessage, window: WindowName): ResultTransfer["sendChunk"] {
+    return (list: number, { count, keyValues: bytes }: Chunk) =>
       this.#send(["part", id, number, window, { list, count, bytes }], bytes.buffer);
   }
 
@@ -188,7 +188,7 @@ export class PortListener {
     const size = release === undefined ? "small" : "large";
     const name = kind === "lock read" ? "lock" : size;
     const rest = Promise.withResolvers<Result>();
-    const transfer: ResultTransfer = { result, lateAt, sendPage: this.#pageSender(call, name), finish: rest.resolve };
+    const transfer: ResultTransfer = { result, lateAt, sendChunk: this.#chunkSender(call, name), finish: rest.resolve };
     onceAborted(signal, () => {
       this.#results[name].drop([transfer]);
       rest.reject(signal.reason);

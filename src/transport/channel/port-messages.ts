@@ -26,7 +26,7 @@ export type Send<Message> = (message: Message, transfer?: ArrayBuffer) => void;
  */
 export type WindowName = "small" | "large" | "lock" | "write";
 
-/** A page of a result. `list` is the index in `listsOf`. */
+/** A chunk of a result. `list` is the index in `listsOf`. */
 export interface Part {
   readonly list: number;
   readonly count: number;

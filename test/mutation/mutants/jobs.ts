@@ -295,7 +295,7 @@ export const JOBS_MUTANTS: readonly Mutant[] = [
     "same overdue jobs",
   ),
   worker(
-    "old-page",
+    "old-view",
     "each rank claims from an earlier read",
     { in: "choose", find: "rank === 0 &&", replace: "" },
     "prefers overdue",

@@ -57,9 +57,9 @@ export const TRANSPORT_MUTANTS: readonly Mutant[] = [
     "transport/long-results",
   ),
   reads(
-    "close-drops-pages",
+    "close-drops-chunks",
     "a member that closes drops the rest of a write's result",
-    { in: "PagedResponses.flush", find: "this.#window.flush();", replace: "" },
+    { in: "ChunkedResponses.flush", find: "this.#window.flush();", replace: "" },
     "sends the rest of a write",
     "transport/long-results",
   ),

@@ -524,7 +524,7 @@ export class ProcessCluster implements FaultControls {
     return isInstalled();
   }
 
-  /** Commits writes that change nothing. Resolves with whether so many succeeded in time. */
+  /** Commits writes that change nothing. Resolves with whether this many succeeded in time. */
   async appendEntries(count: number, limitMs: number): Promise<boolean> {
     const end = this.#options.clock.now() + limitMs;
     let done = 0;

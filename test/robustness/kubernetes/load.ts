@@ -27,7 +27,7 @@ const USERS = ["ada", "bob"];
 /** So that each lock is contended. */
 const CALLERS_PER_USER = 2;
 const THINK_MS = 400;
-/** An event begins and ends with so many deposits for each user. */
+/** An event begins and ends with this many deposits for each user. */
 const WARM_DEPOSITS = 6;
 
 export class Load {

@@ -91,7 +91,7 @@ async function loadAgain(run: Run, replica: Replica, suffix: string): Promise<vo
   run.load = new Load(run.platform, suffix);
 }
 
-/** Kills all replicas, so many intervals after the writes that must survive. Returns what the command has printed. */
+/** Kills all replicas, this many intervals after the writes that must survive. Returns what the command has printed. */
 async function killAndRecover(run: Run, intervals: number, meanwhile?: () => Promise<void>): Promise<string> {
   const { platform, load } = run;
   await sleep(BACKUP_INTERVAL_MS);

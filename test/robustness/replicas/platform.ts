@@ -78,7 +78,7 @@ export class Replica {
     return { status: response.status, body: (await response.json()) as T };
   }
 
-  /** Blocks the application's event loop, writes so many megabytes, or deletes a prefix. */
+  /** Blocks the application's event loop, writes this many megabytes, or deletes a prefix. */
   async ask(
     order: Readonly<
       Record<"blockMs" | "idleMs" | "times", number> | Record<"megabytes", number> | Record<"deletes", string>

@@ -26,7 +26,7 @@ async function backedUp(rig: Rig, value: string, limitMs = INTERVAL_MS + 1_100):
   await rig.world.runFor(200);
 }
 
-/** Makes the log longer by so many MB, and keeps the state small. */
+/** Makes the log longer by this many MB, and keeps the state small. */
 async function overwrite({ world, replicas }: Rig, megabytes: number): Promise<void> {
   const { client } = replicas.get("a");
   for (let i = 0; i < megabytes; i++) {

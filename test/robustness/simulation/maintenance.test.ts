@@ -64,7 +64,7 @@ class Maintenance extends ScriptedCluster {
     return CALLS.compaction!(this.cluster.server(this.cluster.leader!)!, this);
   }
 
-  /** Makes a follower miss so many entries that it needs a snapshot. It is down afterwards. */
+  /** Makes a follower miss this many entries that it needs a snapshot. It is down afterwards. */
   async leaveBehind(): Promise<string> {
     const name = this.followers[0]!;
     await this.fill();

@@ -26,7 +26,7 @@ import { failure, Stage } from "../../support/lock-member.ts";
 const FULL = { code: "TOO_MANY_REQUESTS", outcome: "rejected", message: expect.stringContaining("timeoutMs") };
 const nothing = (): void => {};
 
-/** Two clients of one process, which has memory for so many calls with a short name. */
+/** Two clients of one process, which has memory for this many calls with a short name. */
 async function open(seed: number, calls: number) {
   const stage = await Stage.open(seed);
   const waitingLocks = new WaitingLocks((calls + 0.1) * LOCK_CALL_BYTES);

@@ -22,7 +22,7 @@ const COPY = RECORDS * RECORD_BYTES;
 const HEADROOM = 0.8;
 const keyOf = (i: number): Uint8Array => Uint8Array.of(2, i);
 
-/** A state on a volume that has room for so many more copies. */
+/** A state on a volume that has room for this many more copies. */
 async function withRoomFor(copies: number) {
   const root = temporaryDir(onTestFinished, fastDirectory());
   const disk = new NodeDisk(root);

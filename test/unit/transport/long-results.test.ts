@@ -3,23 +3,23 @@ import { describe, expect, test } from "vitest";
 import { encodeUtf8 } from "../../../src/base/bytes.ts";
 import { NO_LEASE, type Revision, revision } from "../../../src/base/ids.ts";
 import type { Clock } from "../../../src/platform/clock.ts";
+import { chunksIn, keyValuesOf, listsOf, withKeyValues } from "../../../src/protocol/chunked-results.ts";
 import { encodeClientHello, encodeResponse } from "../../../src/protocol/codec.ts";
+import { decodeInSteps } from "../../../src/protocol/etcd/chunks.ts";
 import type { Codec } from "../../../src/protocol/etcd/message.ts";
 import { CALLS } from "../../../src/protocol/etcd/messages.ts";
-import { decodeInSteps } from "../../../src/protocol/etcd/pages.ts";
 import type { KeyValue } from "../../../src/protocol/key-value.ts";
-import { keyValuesOf, listsOf, pagesIn, withKeyValues } from "../../../src/protocol/paged-results.ts";
 import type { Request } from "../../../src/protocol/requests.ts";
 import type { RangeResult, Response, Result } from "../../../src/protocol/responses.ts";
 import { StoredKeyValue } from "../../../src/protocol/stored-key-value.ts";
 import { SimulatedWorld } from "../../../src/testing/world.ts";
+import { CHUNK_WINDOW_BYTES, ChunkDecoder } from "../../../src/transport/channel/chunk-decoder.ts";
 import { FROM_CLIENT, FROM_SERVER } from "../../../src/transport/channel/client-wire.ts";
 import {
   CONVERTED_AT_ONCE_MAX,
   SlicedDecoder,
   UNDECODED_BYTES_MAX,
 } from "../../../src/transport/channel/long-results.ts";
-import { PAGE_WINDOW_BYTES, PageDecoder } from "../../../src/transport/channel/page-decoder.ts";
 import { PortChannels } from "../../../src/transport/channel/port-channel.ts";
 import type { ToListener } from "../../../src/transport/channel/port-messages.ts";
 import { ResultWindow } from "../../../src/transport/channel/result-window.ts";
@@ -54,7 +54,7 @@ const shown = (result: Result): string =>
     return own instanceof StoredKeyValue ? { ...own } : typeof own === "bigint" ? `${own}` : value;
   });
 
-/** Each look at this clock takes 3 ms, so a slice has room for one page. */
+/** Each look at this clock takes 3 ms, so a slice has room for one chunk. */
 function slow(real: Clock): Clock {
   let looks = 0;
   const now = (): number => real.now() + 3 * looks++;
@@ -72,37 +72,37 @@ describe("over a WebSocket", () => {
       for (const [i, held] of rig.held.splice(0).entries()) held.resolve(responseOf(results[i]!));
       return calls;
     };
-    const pageBytes = (): number =>
-      rig.sentByServer.reduce((sum, frame) => sum + (frame[4] === FROM_SERVER.page ? frame.length : 0), 0);
-    return { rig, channel, call, pageBytes };
+    const chunkBytes = (): number =>
+      rig.sentByServer.reduce((sum, frame) => sum + (frame[4] === FROM_SERVER.chunk ? frame.length : 0), 0);
+    return { rig, channel, call, chunkBytes };
   }
 
-  test.each([RANGE, DELETED, TXN, HUGE])("a long $kind arrives in pages", async (result) => {
-    const { rig, call, pageBytes } = await open();
+  test.each([RANGE, DELETED, TXN, HUGE])("a long $kind arrives in chunks", async (result) => {
+    const { rig, call, chunkBytes } = await open();
     const [responding] = await call(GET, [result]);
     expect(shown((await rig.settle(responding!)).result) === shown(result)).toBe(true);
-    expect(pageBytes()).toBeGreaterThan(100_000);
+    expect(chunkBytes()).toBeGreaterThan(100_000);
     expect(Math.max(...rig.sentByServer.map(({ length }) => length))).toBeLessThanOrEqual(64 << 10);
   });
 
-  test("a short response waits behind one window of pages at most", async () => {
-    const { rig, call, pageBytes } = await open();
+  test("a short response waits behind one window of chunks at most", async () => {
+    const { rig, call, chunkBytes } = await open();
     const [long, short] = await call(GET, [HUGE, SHORT]);
     await rig.until(() => rig.sentByServer.at(-1)![4] === FROM_SERVER.response);
-    expect(pageBytes()).toBeLessThan(1.01 * PAGE_WINDOW_BYTES);
+    expect(chunkBytes()).toBeLessThan(1.01 * CHUNK_WINDOW_BYTES);
     expect(await rig.settle(Promise.race([long!.then(() => "long"), short!.then(() => "short")]))).toBe("short");
     await rig.settle(long!);
   });
 
   test("the long result of a lock's read waits behind no other result, and is decoded in slices", async () => {
-    const { rig, channel, pageBytes } = await open({
+    const { rig, channel, chunkBytes } = await open({
       handle: async ({ kind }) => responseOf(kind === "txn" ? TXN : HUGE),
     });
     const others = [GET, GET].map((request) => channel.call(request, { timeoutMs }));
-    await rig.until(() => pageBytes() > 0);
+    await rig.until(() => chunkBytes() > 0);
     const read: Request = { kind: "txn", compare: [], success: [GET], failure: [] } as Request;
     const { result } = await rig.settle(channel.call(read, { timeoutMs, isForLock: true }));
-    expect(pageBytes()).toBeLessThan(3 * PAGE_WINDOW_BYTES);
+    expect(chunkBytes()).toBeLessThan(3 * CHUNK_WINDOW_BYTES);
     expect(shown(result) === shown(TXN)).toBe(true);
     expect(keyValuesOf(listsOf(result)[0]!)[0]).toBeInstanceOf(StoredKeyValue);
     await rig.settle(Promise.all(others));
@@ -114,7 +114,7 @@ describe("over a WebSocket", () => {
       reads += 1;
       return responseOf(HUGE);
     };
-    const { rig, channel } = await open({ rejectBacklogBytes: 2 * PAGE_WINDOW_BYTES, handle });
+    const { rig, channel } = await open({ rejectBacklogBytes: 2 * CHUNK_WINDOW_BYTES, handle });
     const finished: number[] = [];
     const loop = async (name: number): Promise<void> => {
       for (let i = 0; i < 2; i++) await channel.call(GET, { timeoutMs }).then(() => finished.push(name));
@@ -128,7 +128,7 @@ describe("over a WebSocket", () => {
     // 1 MB, so the link carries two thirds of the reads.
     const result = { ...HUGE, kvs: HUGE.kvs.slice(0, 100) };
     const { rig, channel } = await open({
-      rejectBacklogBytes: PAGE_WINDOW_BYTES,
+      rejectBacklogBytes: CHUNK_WINDOW_BYTES,
       handle: async () => responseOf(result),
     });
     rig.world.network.throttle("server", "client", 3.3e6);
@@ -145,19 +145,19 @@ describe("over a WebSocket", () => {
   });
 
   test("a cancelled result stops, and frees the window for the next", async () => {
-    const { rig, call, pageBytes } = await open();
+    const { rig, call, chunkBytes } = await open();
     const controller = new AbortController();
     const [cancelled] = await call(GET, [HUGE], controller.signal);
     controller.abort();
     expect(await failure(cancelled!)).toMatchObject({ code: "CANCELLED" });
     await rig.quiet();
-    expect(pageBytes()).toBeLessThan(3 * PAGE_WINDOW_BYTES);
+    expect(chunkBytes()).toBeLessThan(3 * CHUNK_WINDOW_BYTES);
     const [next] = await call(GET, [HUGE]);
     expect((await rig.settle(next!)).result).toHaveProperty("kvs.length", HUGE.kvs.length);
   });
 
-  test.each([true, false])("a call that times out gets no more pages (its result has begun: %s)", async (hasBegun) => {
-    const { rig, channel, pageBytes } = await open();
+  test.each([true, false])("a call that times out gets no more chunks (its result has begun: %s)", async (hasBegun) => {
+    const { rig, channel, chunkBytes } = await open();
     const failing = failure(channel.call(GET, { timeoutMs: 1_000 }));
     await rig.until(() => rig.held.length === 1);
     // The client waits 200 ms longer than the member.
@@ -165,15 +165,15 @@ describe("over a WebSocket", () => {
     rig.held[0]!.resolve(responseOf({ ...HUGE, kvs: Array(10).fill(HUGE.kvs).flat() }));
     expect(await rig.settle(failing)).toMatchObject({ code: "TIMEOUT" });
     await rig.world.runFor(1_000);
-    expect(pageBytes() > 0).toBe(hasBegun);
-    expect(pageBytes()).toBeLessThan(10 * PAGE_WINDOW_BYTES);
+    expect(chunkBytes() > 0).toBe(hasBegun);
+    expect(chunkBytes()).toBeLessThan(10 * CHUNK_WINDOW_BYTES);
   });
 
   test("a member that closes sends the rest of a write's result, and drops those of reads", async () => {
-    const { rig, call, pageBytes } = await open();
+    const { rig, call, chunkBytes } = await open();
     const failing = (await call(GET, [HUGE])).map(failure);
     const [responding] = await call(DELETE, [{ ...DELETED, prevKvs: HUGE.kvs } as Result]);
-    await rig.until(() => pageBytes() > 0);
+    await rig.until(() => chunkBytes() > 0);
     void rig.listener.close();
     expect((await rig.settle(responding!)).result).toHaveProperty("prevKvs.length", HUGE.kvs.length);
     expect(await rig.settle(failing[0]!)).toMatchObject({ code: "CONNECTION_LOST", outcome: "rejected" });
@@ -183,20 +183,20 @@ describe("over a WebSocket", () => {
     [DELETE, "unknown"],
     [GET, "rejected"],
   ] as const)(
-    "a connection that breaks between two pages gives no part of the result (%#)",
+    "a connection that breaks between two chunks gives no part of the result (%#)",
     async (request, outcome) => {
-      const { rig, call, pageBytes } = await open();
+      const { rig, call, chunkBytes } = await open();
       const [responding] = await call(request, [
         request === GET ? HUGE : ({ ...DELETED, prevKvs: HUGE.kvs } as Result),
       ]);
-      // By then, the client has returned credit for some pages.
-      await rig.until(() => pageBytes() > 1.5 * PAGE_WINDOW_BYTES);
+      // By then, the client has returned credit for some chunks.
+      await rig.until(() => chunkBytes() > 1.5 * CHUNK_WINDOW_BYTES);
       rig.world.network.crash("server");
       expect(await rig.settle(failure(responding!))).toMatchObject({ code: "CONNECTION_LOST", outcome });
     },
   );
 
-  test("the pages count against `maxReceiveBytes`, and fail only their call", async () => {
+  test("the chunks count against `maxReceiveBytes`, and fail only their call", async () => {
     const rig = await Rig.open({ handle: async () => responseOf(HUGE) });
     const channel = await rig.channel({ maxReceiveBytes: 1 << 20 });
     for (const request of [GET, GET]) {
@@ -204,15 +204,15 @@ describe("over a WebSocket", () => {
     }
   });
 
-  test("credit for pages that were not sent ends the connection", async () => {
+  test("credit for chunks that were not sent ends the connection", async () => {
     const rig = await Rig.open();
     const raw = await rig.raw();
-    raw.send([FROM_CLIENT.hello, ...encodeClientHello(2, 1_000)], [FROM_CLIENT.pageCredit, 0, 0, 0, 1]);
+    raw.send([FROM_CLIENT.hello, ...encodeClientHello(2, 1_000)], [FROM_CLIENT.chunkCredit, 0, 0, 0, 1]);
     await rig.until(() => raw.closed !== undefined);
     expect(raw.closed).toContain("credit");
   });
 
-  test("a malformed key-value in a later page ends the call and the connection", async () => {
+  test("a malformed key-value in a later chunk ends the call and the connection", async () => {
     const { rig, channel, call } = await open();
     const malformed = { ...KVS[0]!, modRevision: -1 as Revision };
     const [responding] = await call(DELETE, [{ ...DELETED, prevKvs: [...KVS, malformed] } as Result]);
@@ -227,11 +227,11 @@ describe("over a WebSocket", () => {
 
 test("a window fills over several iterations of the event loop", async () => {
   const world = new SimulatedWorld({ seed: 1 });
-  const window = new ResultWindow(PAGE_WINDOW_BYTES, world.clock);
-  window.send({ result: HUGE, sendPage() {}, finish() {} });
-  expect(window.usedBytes).toBeLessThan(PAGE_WINDOW_BYTES / 3);
+  const window = new ResultWindow(CHUNK_WINDOW_BYTES, world.clock);
+  window.send({ result: HUGE, sendChunk() {}, finish() {} });
+  expect(window.usedBytes).toBeLessThan(CHUNK_WINDOW_BYTES / 3);
   await world.runFor(10);
-  expect(window.usedBytes / PAGE_WINDOW_BYTES).toBeCloseTo(1, 1);
+  expect(window.usedBytes / CHUNK_WINDOW_BYTES).toBeCloseTo(1, 1);
 });
 
 test("a window sends the newest result first while the oldest is late, and interrupts none", async () => {
@@ -242,7 +242,7 @@ test("a window sends the newest result first while the oldest is late, and inter
     window.send({
       result: { ...HUGE, kvs: HUGE.kvs.slice(0, 20) },
       lateAt: world.clock.now() + lateInMs,
-      sendPage: (_, { size }) => void world.clock.after(100, () => window.release(size)),
+      sendChunk: (_, { size }) => void world.clock.after(100, () => window.release(size)),
       finish: () => finished.push(name),
     });
   for (const name of ["begun", "late", "late too"]) send(name, 50);
@@ -256,13 +256,13 @@ describe("the decoder of a connection", () => {
   function open() {
     const world = new SimulatedWorld({ seed: 1 });
     const credits: number[] = [];
-    return { world, credits, decoder: new PageDecoder(slow(world.clock), (bytes) => credits.push(bytes)) };
+    return { world, credits, decoder: new ChunkDecoder(slow(world.clock), (bytes) => credits.push(bytes)) };
   }
 
   test("decodes in slices, and lets only one result arrive ahead of that", async () => {
     const { world, credits, decoder } = open();
     const add = (call: number) => {
-      for (const page of pagesIn(HUGE)) decoder.add(call, 0, page.keyValues, Infinity);
+      for (const chunk of chunksIn(HUGE)) decoder.add(call, 0, chunk.keyValues, Infinity);
       return decoder.complete(call, responseOf({ ...HUGE, kvs: [] }))!;
     };
     const first = add(2);
@@ -276,7 +276,7 @@ describe("the decoder of a connection", () => {
     expect(credits.length).toBeGreaterThanOrEqual(2 * length);
   });
 
-  test.each([RANGE, DELETED, TXN])("cuts a long $kind that has no pages", async (result) => {
+  test.each([RANGE, DELETED, TXN])("cuts a long $kind that has no chunks", async (result) => {
     const { world, decoder } = open();
     const message = new Uint8Array(encodeResponse(responseOf(result), STAMP));
     const decoding = decoder.complete(2, decoder.cut(2, message, 0, STAMP))!;
@@ -324,27 +324,27 @@ describe("from a member's thread", () => {
     const request = window === "write" ? DELETE : GET;
     const [long, short] = [channel.call(request, { timeoutMs }), channel.call(request, { timeoutMs })];
     const calls = sent.filter((message) => message[0] === "call");
-    const pages = [...pagesIn(RANGE)];
-    for (const { count, keyValues: bytes } of pages) {
+    const chunks = [...chunksIn(RANGE)];
+    for (const { count, keyValues: bytes } of chunks) {
       channels.receive(["part", calls[0]![1], calls[0]![2], window, { list: 0, count, bytes }]);
     }
     for (const [, id, number, body, , , kind] of calls) {
       const rest = encodeResponse(responseOf({ ...RANGE, kvs: [] })).slice();
       channels.receive(["response", id, number, body.length, rest, kind]);
     }
-    return { world, sent, channels, long, short, pages };
+    return { world, sent, channels, long, short, chunks };
   }
 
   test.each(["large", "write"] as const)("each iteration decodes and frees a part of the %s window", async (window) => {
-    const { world, sent, long, short, pages } = open(window);
-    const sizeOf = (): number => pages.reduce((sum, page) => sum + (page.bytes.length === 0 ? page.size : 0), 0);
+    const { world, sent, long, short, chunks } = open(window);
+    const sizeOf = (): number => chunks.reduce((sum, chunk) => sum + (chunk.bytes.length === 0 ? chunk.size : 0), 0);
     // The response of another call does not wait.
     await short;
-    expect(sizeOf()).toBe(pages[0]!.size);
+    expect(sizeOf()).toBe(chunks[0]!.size);
     const returned = (): number => sent.reduce((sum, one) => sum + (one[0] === "partArrived" ? one[2] : 0), 0);
     await world.until(() => returned() > 0, timeoutMs);
     expect(returned()).toBeLessThanOrEqual(sizeOf());
-    expect(pages.at(-1)!.bytes.length).toBeGreaterThan(0);
+    expect(chunks.at(-1)!.bytes.length).toBeGreaterThan(0);
     expect(shown((await world.settle(long)).result)).toBe(shown(RANGE));
     expect(await world.until(() => returned() === sizeOf(), timeoutMs)).toBe(true);
   });

@@ -142,7 +142,7 @@ func (s since) event(event *clientv3.Event) string {
 	return text
 }
 
-// next waits for so many events, however they are batched.
+// next waits for this many events, however they are batched.
 func next(watch clientv3.WatchChan, count int) []*clientv3.Event {
 	var events []*clientv3.Event
 	for len(events) < count {

@@ -1,44 +1,45 @@
-/** The key-values of any result as pages: those of a range, of a delete, and of each of these in a transaction. */
+/** The key-values of any result as chunks: those of a range, of a delete, and of each of these in a transaction. */
+
+import { CHUNK_KEYS, type Chunk, ChunkWriter, KEY_VALUE_BYTES_MAX } from "./chunks.ts";
 import { readKeyValue } from "./common-messages.ts";
 import type { KeyValue } from "./key-value.ts";
 import { MsgpackReader } from "./msgpack.ts";
-import { KEY_VALUE_BYTES_MAX, PAGE_KEYS, type Page, PageWriter } from "./pages.ts";
 import type { DeleteRangeResult, OpResult, RangeResult, Result } from "./responses.ts";
 
-/** A result of up to this size, with the keys of one page, is sent whole. */
+/** A result of up to this size, with the keys of one chunk, is sent whole. */
 export const WHOLE_BYTES_MAX: number = 256 << 10;
 
 /** A result with a list of key-values. */
 export type ListResult = RangeResult | DeleteRangeResult;
 
-/** Key-values that the store has written into pages. They can be iterated again, unless the caller has freed a page. */
-export interface WrittenPages {
+/** Key-values that the store has written into chunks. They can be iterated again, unless the caller has freed a chunk. */
+export interface WrittenChunks {
   readonly count: number;
   readonly bytes: number;
-  readonly pages: Iterable<Page>;
+  readonly chunks: Iterable<Chunk>;
 }
 
-export function writtenPages(pages: readonly Page[]): WrittenPages {
-  const count = pages.reduce((sum, page) => sum + page.count, 0);
-  return { count, bytes: pages.reduce((sum, { size }) => sum + size, 0), pages };
+export function writtenChunks(chunks: readonly Chunk[]): WrittenChunks {
+  const count = chunks.reduce((sum, chunk) => sum + chunk.count, 0);
+  return { count, bytes: chunks.reduce((sum, { size }) => sum + size, 0), chunks };
 }
 
-/** The list of a `ListResult`. The channel that sends it frees its pages. Callers within the member read its key-values instead. */
-export class PagedList {
-  /** Undefined once they are decoded: the key-values are views, so no channel may free the pages. */
-  #written: WrittenPages | undefined;
+/** The list of a `ListResult`. The channel that sends it frees its chunks. Callers within the member read its key-values instead. */
+export class ChunkedList {
+  /** Undefined once they are decoded: the key-values are views, so no channel may free the chunks. */
+  #written: WrittenChunks | undefined;
   #kvs: readonly KeyValue[] = [];
 
-  constructor(written: WrittenPages) {
+  constructor(written: WrittenChunks) {
     this.#written = written;
   }
 
-  get written(): WrittenPages | undefined {
+  get written(): WrittenChunks | undefined {
     return this.#written;
   }
 
   get kvs(): readonly KeyValue[] {
-    if (this.#written !== undefined) this.#kvs = viewsOf(this.#written.pages);
+    if (this.#written !== undefined) this.#kvs = viewsOf(this.#written.chunks);
     this.#written = undefined;
     return this.#kvs;
   }
@@ -48,18 +49,18 @@ export class PagedList {
   }
 }
 
-/** Decodes the pages. Keys and values are views of them. */
-export function viewsOf(pages: Iterable<Page>): KeyValue[] {
+/** Decodes the chunks. Keys and values are views of them. */
+export function viewsOf(chunks: Iterable<Chunk>): KeyValue[] {
   const kvs: KeyValue[] = [];
-  for (const { keyValues } of pages) {
+  for (const { keyValues } of chunks) {
     for (const from = new MsgpackReader(keyValues, 0, "all"); !from.isAtEnd;) kvs.push(readKeyValue(from));
   }
   return kvs;
 }
 
-export function writtenIn(result: Result): WrittenPages | undefined {
+export function writtenIn(result: Result): WrittenChunks | undefined {
   // Not `instanceof`, which would put the class into each client's bundle.
-  return (result as Partial<PagedList>).written;
+  return (result as Partial<ChunkedList>).written;
 }
 
 export function keyValuesOf(list: ListResult): readonly KeyValue[] {
@@ -84,16 +85,16 @@ export function withKeyValues<R extends Result>(
   return result.kind === "range" ? { ...whole, kvs: next(result) } : whole;
 }
 
-/** If the key-values are objects, each page is written only when it is needed. */
-export function pagesIn(list: ListResult): Iterable<Page> {
-  return writtenIn(list)?.pages ?? writePages(keyValuesOf(list));
+/** If the key-values are objects, each chunk is written only when it is needed. */
+export function chunksIn(list: ListResult): Iterable<Chunk> {
+  return writtenIn(list)?.chunks ?? writeChunks(keyValuesOf(list));
 }
 
-function* writePages(kvs: readonly KeyValue[]): Generator<Page, void, undefined> {
-  const writer = new PageWriter();
+function* writeChunks(kvs: readonly KeyValue[]): Generator<Chunk, void, undefined> {
+  const writer = new ChunkWriter();
   for (const { key, createRevision: create, modRevision: main, version, value, lease } of kvs) {
     const at = writer.add({ bytes: key, keyAt: 0, keyLength: key.length, create, main, version }, value.length, lease);
-    writer.page!.bytes.set(value, at);
+    writer.chunk!.bytes.set(value, at);
     if (writer.full.length > 0) yield writer.full.pop()!;
   }
   yield* writer.finish();
@@ -119,12 +120,12 @@ export function bytesIn(result: Result, objectBytes: number = 0): number {
   if (written !== undefined) return written.bytes;
   const kvs = keyValuesOf(result);
   const bytes = longLists.get(kvs) ?? kvs.reduce(addSize, 0);
-  if (kvs.length > PAGE_KEYS) longLists.set(kvs, bytes);
+  if (kvs.length > CHUNK_KEYS) longLists.set(kvs, bytes);
   return bytes + objectBytes * kvs.length;
 }
 
-/** Whether a channel should pass the result on page by page. At once, it would block the event loop, and delay other calls. */
+/** Whether a channel should pass the result on chunk by chunk. At once, it would block the event loop, and delay other calls. */
 export function isLong(result: Result): boolean {
   const count = countIn(result);
-  return count > PAGE_KEYS || (count > 1 && bytesIn(result) > WHOLE_BYTES_MAX);
+  return count > CHUNK_KEYS || (count > 1 && bytesIn(result) > WHOLE_BYTES_MAX);
 }

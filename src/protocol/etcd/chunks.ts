@@ -2,9 +2,9 @@
 import { concatBytes, EMPTY } from "../../base/bytes.ts";
 import { NO_LEASE } from "../../base/ids.ts";
 import { varintOf, writeField } from "../../base/varint.ts";
+import { chunksIn, countIn, viewsOf, withKeyValues } from "../chunked-results.ts";
+import { type Chunk, ChunkCursor } from "../chunks.ts";
 import type { KeyValue } from "../key-value.ts";
-import { countIn, pagesIn, viewsOf, withKeyValues } from "../paged-results.ts";
-import { type Page, PageCursor } from "../pages.ts";
 import type { Response, Result } from "../responses.ts";
 import { StoredKeyValue } from "../stored-key-value.ts";
 import { KEY_VALUE, keyValue } from "./derived-messages.ts";
@@ -21,7 +21,7 @@ const STEP_BITS = 13;
 /** Protobuf takes at most this many bytes more for a key-value than msgpack does. */
 const MORE_BYTES = 16;
 
-/** Returns the parts of one message. Yields after each page, and frees it. */
+/** Returns the parts of one message. Yields after each chunk, and frees it. */
 export function protobufChunks(
   codec: Codec<Response>,
   { header, result }: Response,
@@ -32,28 +32,28 @@ export function protobufChunks(
 /** `message` is `result` without its key-values. Protobuf allows fields in any order, so they can follow it. */
 function* filled(message: Uint8Array, result: Result): Generator<undefined, Uint8Array[], undefined> {
   if (result.kind === "range" || result.kind === "deleteRange") {
-    const chunks = [message];
-    for (const page of pagesIn(result)) {
-      chunks.push(protobufOf(page, LISTS[result.kind]!));
-      page.free();
+    const parts = [message];
+    for (const chunk of chunksIn(result)) {
+      parts.push(protobufOf(chunk, LISTS[result.kind]!));
+      chunk.free();
       yield;
     }
-    return chunks;
+    return parts;
   }
   if (result.kind !== "txn") return [message];
-  const chunks: Uint8Array[] = [];
+  const parts: Uint8Array[] = [];
   for (let from = new ProtobufReader(message), i = 0; !from.isAtEnd;) {
     const [start, tag] = [from.pos, from.tag()];
     if (tag === RESPONSES) {
       const choice = new ProtobufReader(from.bytes());
       const op = nested(choice.tag(), yield* filled(choice.bytes(), result.results[i++]!));
-      for (const chunk of nested(RESPONSES, op)) chunks.push(chunk);
+      for (const part of nested(RESPONSES, op)) parts.push(part);
     } else {
       from.skipField(tag);
-      chunks.push(message.subarray(start, from.pos));
+      parts.push(message.subarray(start, from.pos));
     }
   }
-  return chunks;
+  return parts;
 }
 
 /** Decodes the response to a request of this kind, with the key-values that the application gets. Throws if it is malformed. */
@@ -73,7 +73,7 @@ function* emptied(
   kind: string,
   lists: KeyValue[][],
 ): Generator<undefined, Uint8Array[], undefined> {
-  const [list, kvs, chunks] = [LISTS[kind], [] as KeyValue[], [] as Uint8Array[]];
+  const [list, kvs, parts] = [LISTS[kind], [] as KeyValue[], [] as Uint8Array[]];
   if (list !== undefined) lists.push(kvs);
   for (const from = new ProtobufReader(message); !from.isAtEnd;) {
     const start = from.pos;
@@ -82,28 +82,28 @@ function* emptied(
     else if (kind === "txn" && tag === RESPONSES) {
       const choice = new ProtobufReader(from.bytes());
       const op = choice.tag();
-      chunks.push(
+      parts.push(
         concatBytes(nested(RESPONSES, nested(op, yield* emptied(choice.bytes(), OPS[op >>> 3] ?? "", lists)))),
       );
     } else {
       from.skipField(tag);
-      chunks.push(message.subarray(start, from.pos));
+      parts.push(message.subarray(start, from.pos));
     }
     if (start >>> STEP_BITS !== from.pos >>> STEP_BITS) yield;
   }
-  return chunks;
+  return parts;
 }
 
-function nested(tag: number, chunks: readonly Uint8Array[]): Uint8Array[] {
-  const length = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
-  return [Uint8Array.of(tag, ...varintOf(BigInt(length))), ...chunks];
+function nested(tag: number, parts: readonly Uint8Array[]): Uint8Array[] {
+  const length = parts.reduce((sum, part) => sum + part.length, 0);
+  return [Uint8Array.of(tag, ...varintOf(BigInt(length))), ...parts];
 }
 
 /** The key-values as a repeated field, without an object for each. */
-function protobufOf(page: Page, tag: number): Uint8Array {
-  const to = new Uint8Array(page.size + MORE_BYTES * page.count);
+function protobufOf(chunk: Chunk, tag: number): Uint8Array {
+  const to = new Uint8Array(chunk.size + MORE_BYTES * chunk.count);
   let at = 0;
-  for (const kv = new PageCursor(page.keyValues); kv.next();) {
+  for (const kv = new ChunkCursor(chunk.keyValues); kv.next();) {
     const { bytes, keyAt, keyLength, create, main, version, valueAt, valueLength, lease } = kv;
     const leaseField = lease === NO_LEASE ? EMPTY : Uint8Array.of(tagOf(6, VARINT), ...varintOf(lease));
     const numbers = sizeOf(keyLength) + sizeOf(create) + sizeOf(main) + sizeOf(version) + sizeOf(valueLength);
@@ -136,13 +136,13 @@ export function jsonAroundLists(codec: Codec<Response>, { header, result }: Resp
 }
 
 /** The parts of one JSON text. They can be iterated several times. */
-export function jsonChunks(around: readonly string[], lists: readonly Iterable<Page>[]): Iterable<string> {
+export function jsonChunks(around: readonly string[], lists: readonly Iterable<Chunk>[]): Iterable<string> {
   return {
     *[Symbol.iterator]() {
-      for (const [i, pages] of lists.entries()) {
+      for (const [i, chunks] of lists.entries()) {
         let before = around[i]!;
-        for (const page of pages) {
-          yield before + JSON.stringify(viewsOf([page]).map((kv) => KEY_VALUE.toJson(kv))).slice(1, -1);
+        for (const chunk of chunks) {
+          yield before + JSON.stringify(viewsOf([chunk]).map((kv) => KEY_VALUE.toJson(kv))).slice(1, -1);
           before = ",";
         }
       }

@@ -1,11 +1,11 @@
 /**
- * Writes the result of a range or a delete into pages. The index has all of a key-value but the value, and knows how long that is. So
+ * Writes the result of a range or a delete into chunks. The index has all of a key-value but the value, and knows how long that is. So
  * each value leaves a hole. The holes are filled afterwards, in the order in which the state stores them. In key order,
  * even a cached value would miss the CPU's cache several times.
  */
 import { StoreError } from "../base/errors.ts";
 import { NO_LEASE } from "../base/ids.ts";
-import { type Page, PageWriter } from "../protocol/pages.ts";
+import { type Chunk, ChunkWriter } from "../protocol/chunks.ts";
 import { IndexedRecord } from "./key-records.ts";
 import { RecordList } from "./record-list.ts";
 import type { ResultLimit } from "./result-limit.ts";
@@ -15,16 +15,16 @@ import { type Budget, type Slices, stepsFor } from "./time-slicing.ts";
 /** The lease of a key that has changed since is only on the disk, in a block of its own at worst. */
 const OLD_LEASE_STEPS = 8;
 
-export class PagedRead {
+export class ChunkedRead {
   readonly #store: Store;
   readonly #keysOnly: boolean;
   readonly #budget: Budget;
   readonly #resultLimit: ResultLimit;
   readonly #found = new IndexedRecord();
-  readonly #writer = new PageWriter();
+  readonly #writer = new ChunkWriter();
   readonly #holes = new RecordList();
-  /** For each hole: its page, its place there, and its length. */
-  readonly #pages: Page[] = [];
+  /** For each hole: its chunk, its place there, and its length. */
+  readonly #chunks: Chunk[] = [];
   readonly #places: number[] = [];
   readonly #lengths: number[] = [];
 
@@ -50,21 +50,21 @@ export class PagedRead {
     const at = this.#writer.add(found, length, isLeased ? store.leaseOf(key, record) : NO_LEASE);
     if (length === 0) return true;
     if (value !== undefined) {
-      this.#writer.page!.bytes.set(value, at);
+      this.#writer.chunk!.bytes.set(value, at);
       return true;
     }
     this.#holes.add(main, sub, found.storedBytes);
-    this.#pages.push(this.#writer.page!);
+    this.#chunks.push(this.#writer.chunk!);
     this.#places.push(at);
     this.#lengths.push(length);
     return true;
   }
 
   /** With `mayCache` false, no value goes into the value cache. Throws `STATE_CORRUPT`. */
-  *finish(mayCache: boolean): Slices<readonly Page[]> {
-    const pages = this.#writer.finish();
+  *finish(mayCache: boolean): Slices<readonly Chunk[]> {
+    const chunks = this.#writer.finish();
     yield* this.#holes.visit(this.#budget, mayCache, (hole, fillCache) => this.#fill(hole, fillCache));
-    return pages;
+    return chunks;
   }
 
   #fill(hole: number, fillCache: boolean): number {
@@ -75,7 +75,7 @@ export class PagedRead {
       const message = `quorate: the state database is corrupt: revision ${main} differs from the key index`;
       throw new StoreError("STATE_CORRUPT", { message });
     }
-    this.#pages[hole]!.bytes.set(value, this.#places[hole]);
+    this.#chunks[hole]!.bytes.set(value, this.#places[hole]);
     return length;
   }
 }

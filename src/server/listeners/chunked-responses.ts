@@ -1,26 +1,26 @@
 /**
- * The long results of one client connection. They are sent in pages, one result after the other. If too many wait, a
+ * The long results of one client connection. They are sent in chunks, one result after the other. If too many wait, a
  * further read drops its result, waits in line, and starts over. A rejected read could lose to other callers forever.
  */
 import { nextInLine } from "../../base/adaptive-lifo.ts";
 import { StoreError } from "../../base/errors.ts";
 import type { Clock } from "../../platform/clock.ts";
-import { bytesIn, isLong } from "../../protocol/paged-results.ts";
+import { bytesIn, isLong } from "../../protocol/chunked-results.ts";
 import type { Response } from "../../protocol/responses.ts";
-import { pageFrame } from "../../transport/channel/client-wire.ts";
+import { chunkFrame } from "../../transport/channel/client-wire.ts";
 import { type ResultTransfer, ResultWindow } from "../../transport/channel/result-window.ts";
 import type { MemoryAccount } from "../../transport/memory-budget.ts";
 import { resultCost } from "../../transport/memory-costs.ts";
 import type { Connection } from "../../transport/network.ts";
 
-export interface PagedResponsesOptions {
+export interface ChunkedResponsesOptions {
   readonly clock: Clock;
   readonly connection: Connection;
   readonly account: MemoryAccount;
   readonly windowBytes: number;
   /** Reads wait in line while more bytes than this are queued. */
   readonly queuedBytesMax: number;
-  /** Sends a response whose pages are sent. */
+  /** Sends a response whose chunks are sent. */
   readonly respond: (call: number, rest: Response) => void;
 }
 
@@ -38,8 +38,8 @@ interface Queued extends ResultTransfer {
   readonly isRepeatable: boolean;
 }
 
-export class PagedResponses {
-  readonly #options: PagedResponsesOptions;
+export class ChunkedResponses {
+  readonly #options: ChunkedResponsesOptions;
   readonly #window: ResultWindow;
   readonly #queued = new Map<number, Queued>();
   /** The reads that wait, oldest first, with the cost of the result that they have dropped. */
@@ -49,12 +49,12 @@ export class PagedResponses {
   /** The size of the results that are not sent completely. */
   queuedBytes: number = 0;
 
-  constructor(options: PagedResponsesOptions) {
+  constructor(options: ChunkedResponsesOptions) {
     this.#options = options;
     this.#window = new ResultWindow(options.windowBytes, options.clock);
   }
 
-  /** The bytes of the pages on their way. */
+  /** The bytes of the chunks on their way. */
   get sentBytes(): number {
     return this.#window.usedBytes;
   }
@@ -92,7 +92,7 @@ export class PagedResponses {
       lateAt,
       bytes: bytesIn(result),
       cost: resultCost(result),
-      sendPage: (list, page) => connection.send(pageFrame(call, list, page), () => page.free()),
+      sendChunk: (list, chunk) => connection.send(chunkFrame(call, list, chunk), () => chunk.free()),
       finish: (rest) => {
         this.#remove(call, queued);
         respond(call, { header, result: rest });

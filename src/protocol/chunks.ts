@@ -1,5 +1,5 @@
 /**
- * Pages: key-values in a row, encoded as on the wire. The store writes them, each channel passes them on, and the client
+ * Chunks: key-values in a row, encoded as on the wire. The store writes them, each channel passes them on, and the client
  * decodes them once. So no key-value of a long result is an object before the application gets it
  * (docs/internals/design/memory.md#large-reads).
  */
@@ -7,21 +7,21 @@ import { detachBuffer, put32, SHORT_COPY, viewOf } from "../base/bytes.ts";
 import { NO_LEASE } from "../base/ids.ts";
 import { TOKEN } from "./msgpack.ts";
 
-/** Only a page with one large key-value is longer. */
-const PAGE_BYTES = 64 << 10;
-/** Decoding so many key-values takes a few milliseconds. */
-export const PAGE_KEYS = 1_024;
-/** Most results are short, so their first page begins with this size. */
+/** Only a chunk with one large key-value is longer. */
+const CHUNK_BYTES = 64 << 10;
+/** Decoding this many key-values takes a few milliseconds. */
+export const CHUNK_KEYS = 1_024;
+/** Most results are short, so their first chunk begins with this size. */
 const FIRST_BYTES = 1 << 10;
 /** A channel writes its header before the key-values, so that it need not copy them. */
-export const PAGE_HEADROOM = 13;
+export const CHUNK_HEADROOM = 13;
 /** The maximum encoded size of a key-value, excluding its key and value. */
 export const KEY_VALUE_BYTES_MAX = 55;
 
-export class Page {
+export class Chunk {
   /** The headroom, the key-values up to `end`, and unused bytes. */
   bytes: Uint8Array<ArrayBuffer>;
-  end: number = PAGE_HEADROOM;
+  end: number = CHUNK_HEADROOM;
   count: number = 0;
 
   constructor(capacity: number) {
@@ -29,19 +29,19 @@ export class Page {
   }
 
   get size(): number {
-    return this.end - PAGE_HEADROOM;
+    return this.end - CHUNK_HEADROOM;
   }
 
-  /** Throws `TypeError` if the page was freed or transferred. */
+  /** Throws `TypeError` if the chunk was freed or transferred. */
   get keyValues(): Uint8Array<ArrayBuffer> {
-    return new Uint8Array(this.bytes.buffer, PAGE_HEADROOM, this.size);
+    return new Uint8Array(this.bytes.buffer, CHUNK_HEADROOM, this.size);
   }
 
   resize(capacity: number): void {
     this.bytes = new Uint8Array(this.bytes.buffer.transfer(capacity));
   }
 
-  /** A page that is never freed is only garbage. */
+  /** A chunk that is never freed is only garbage. */
   free(): void {
     detachBuffer(this.bytes);
   }
@@ -57,55 +57,56 @@ export interface KeyValueHead {
   readonly version: number;
 }
 
-export class PageWriter {
-  /** The pages before `page`. The caller may remove them. */
-  readonly full: Page[] = [];
-  /** The page of the last key-value. Its `bytes` may be replaced by each later one. */
-  page: Page | undefined;
+export class ChunkWriter {
+  /** The chunks before `chunk`. The caller may remove them. */
+  readonly full: Chunk[] = [];
+  /** The chunk of the last key-value. Its `bytes` may be replaced by each later one. */
+  chunk: Chunk | undefined;
 
-  /** Returns the place of the value in `page`, which the caller must fill. */
+  /** Returns the place of the value in `chunk`, which the caller must fill. */
   add(head: KeyValueHead, valueLength: number, lease: bigint): number {
     const { bytes: from, keyAt, keyLength } = head;
-    const page = this.#reserve(KEY_VALUE_BYTES_MAX + keyLength + valueLength);
-    const to = page.bytes;
+    const chunk = this.#reserve(KEY_VALUE_BYTES_MAX + keyLength + valueLength);
+    const to = chunk.bytes;
     const isLeased = lease !== NO_LEASE;
-    to[page.end] = TOKEN.array | (isLeased ? 6 : 5);
-    let at = writeSized(to, page.end + 1, TOKEN.bytes, keyLength);
+    to[chunk.end] = TOKEN.array | (isLeased ? 6 : 5);
+    let at = writeSized(to, chunk.end + 1, TOKEN.bytes, keyLength);
     if (keyLength > SHORT_COPY) to.set(from.subarray(keyAt, keyAt + keyLength), at);
     else for (let i = 0; i < keyLength; i++) to[at + i] = from[keyAt + i]!;
     at = writeCounter(to, at + keyLength, head.create);
     at = writeCounter(to, at, head.main);
     at = writeCounter(to, at, head.version);
     at = writeSized(to, at, TOKEN.bytes, valueLength);
-    page.end = at + valueLength;
+    chunk.end = at + valueLength;
     if (isLeased) {
-      to[page.end] = TOKEN.int64;
-      viewOf(to).setBigInt64(page.end + 1, lease);
-      page.end += 9;
+      to[chunk.end] = TOKEN.int64;
+      viewOf(to).setBigInt64(chunk.end + 1, lease);
+      chunk.end += 9;
     }
     return at;
   }
 
-  /** Ends the last page, and returns `full`. */
-  finish(): Page[] {
-    const { page } = this;
-    if (page === undefined) return this.full;
+  /** Ends the last chunk, and returns `full`. */
+  finish(): Chunk[] {
+    const { chunk } = this;
+    if (chunk === undefined) return this.full;
     // A result that waits counts with its size, so it must not hold much more memory than that.
-    if (page.bytes.length - page.end > Math.max(FIRST_BYTES, page.end / 4)) page.resize(page.end);
-    this.full.push(page);
-    this.page = undefined;
+    if (chunk.bytes.length - chunk.end > Math.max(FIRST_BYTES, chunk.end / 4)) chunk.resize(chunk.end);
+    this.full.push(chunk);
+    this.chunk = undefined;
     return this.full;
   }
 
-  #reserve(maxBytes: number): Page {
-    let { page } = this;
-    if (page === undefined || page.end + maxBytes > PAGE_BYTES || page.count === PAGE_KEYS) {
-      const capacity = Math.max(PAGE_HEADROOM + maxBytes, page === undefined ? FIRST_BYTES : PAGE_BYTES);
+  #reserve(maxBytes: number): Chunk {
+    let { chunk } = this;
+    if (chunk === undefined || chunk.end + maxBytes > CHUNK_BYTES || chunk.count === CHUNK_KEYS) {
+      const capacity = Math.max(CHUNK_HEADROOM + maxBytes, chunk === undefined ? FIRST_BYTES : CHUNK_BYTES);
       this.finish();
-      page = this.page = new Page(capacity);
-    } else if (page.end + maxBytes > page.bytes.length) page.resize(Math.min(PAGE_BYTES, 8 * (page.end + maxBytes)));
-    page.count += 1;
-    return page;
+      chunk = this.chunk = new Chunk(capacity);
+    } else if (chunk.end + maxBytes > chunk.bytes.length)
+      chunk.resize(Math.min(CHUNK_BYTES, 8 * (chunk.end + maxBytes)));
+    chunk.count += 1;
+    return chunk;
   }
 }
 
@@ -138,8 +139,8 @@ export function writeCounter(to: Uint8Array, at: number, n: number): number {
   return at + 9;
 }
 
-/** Finds the fields of each key-value in a page, without allocating. It validates nothing. */
-export class PageCursor {
+/** Finds the fields of each key-value in a chunk, without allocating. It validates nothing. */
+export class ChunkCursor {
   readonly bytes: Uint8Array;
   /** The key-value spans `start` to `end`. */
   start: number = 0;

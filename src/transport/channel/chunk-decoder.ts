@@ -1,32 +1,32 @@
-/** Decodes the pages that arrive on one connection, in order and in slices. Other responses do not wait for that. */
+/** Decodes the chunks that arrive on one connection, in order and in slices. Other responses do not wait for that. */
 import type { Clock } from "../../platform/clock.ts";
 import { TimeSlice } from "../../platform/time-slice.ts";
+import { CHUNK_KEYS, ChunkCursor } from "../../protocol/chunks.ts";
 import { readResponse, responseOf, type Stamp } from "../../protocol/codec.ts";
 import { MsgpackReader } from "../../protocol/msgpack.ts";
-import { PAGE_KEYS, PageCursor } from "../../protocol/pages.ts";
 import type { Response } from "../../protocol/responses.ts";
-import { ReceivedPages } from "./long-results.ts";
+import { ReceivedChunks } from "./long-results.ts";
 
-/** A response waits behind at most so many bytes of pages. One round trip moves no more, nor does TCP with Linux's defaults. */
-export const PAGE_WINDOW_BYTES: number = 4 << 20;
-/** A long response without pages is cut into parts of about this size. */
+/** A response waits behind at most this many bytes of chunks. One round trip moves no more, nor does TCP with Linux's defaults. */
+export const CHUNK_WINDOW_BYTES: number = 4 << 20;
+/** A long response without chunks is cut into parts of about this size. */
 const CUT_BYTES = 64 << 10;
 
 interface Arriving {
   /** Undefined if the caller will not get the result. */
-  pages: ReceivedPages | undefined;
+  chunks: ReceivedChunks | undefined;
   bytes: number;
   error?: unknown;
 }
 
-export class PageDecoder {
+export class ChunkDecoder {
   readonly #slice: TimeSlice;
   readonly #sendCredit: (bytes: number) => void;
   /** By the number of their call. */
   readonly #arriving = new Map<number, Arriving>();
   /** None of them throws. */
   readonly #steps: (() => void)[] = [];
-  /** The call of the page that was decoded last. */
+  /** The call of the chunk that was decoded last. */
   #current: number | undefined;
   #unreturnedBytes = 0;
 
@@ -39,42 +39,42 @@ export class PageDecoder {
     return this.#steps.length === 0;
   }
 
-  /** The bytes of the call's pages so far. */
+  /** The bytes of the call's chunks so far. */
   bytesOf(call: number): number {
     return this.#arriving.get(call)?.bytes ?? 0;
   }
 
-  /** `maxBytes` limits all pages of the call together. It is undefined if the caller has given up. */
+  /** `maxBytes` limits all chunks of the call together. It is undefined if the caller has given up. */
   add(call: number, list: number, keyValues: Uint8Array, maxBytes: number | undefined, inPlace?: boolean): void {
     const { length } = keyValues;
     // One result may arrive as fast as it can, also in a busy application. More of them would pile up in memory.
     const mayPass = maxBytes === undefined || this.isIdle || this.#current === call;
     if (maxBytes !== undefined) {
       const arriving = this.#arrivingOf(call);
-      if ((arriving.bytes += length) > maxBytes) arriving.pages = undefined;
+      if ((arriving.bytes += length) > maxBytes) arriving.chunks = undefined;
       this.#decode(call, arriving, list, keyValues, inPlace);
     }
     if (mayPass) this.#credit(length);
     else this.after(() => this.#credit(length));
   }
 
-  /** For the long response to a lock's read, which has no pages. Returns it without key-values. Throws `RangeError`. */
+  /** For the long response to a lock's read, which has no chunks. Returns it without key-values. Throws `RangeError`. */
   cut(call: number, message: Uint8Array, start: number, stamp: Stamp): Response {
-    const from = new PageCutter(message, start, "short key-values");
+    const from = new ChunkCutter(message, start, "short key-values");
     const response = readResponse(from, stamp);
-    for (const [list, keyValues] of from.pages) this.#decode(call, this.#arrivingOf(call), list, keyValues);
+    for (const [list, keyValues] of from.chunks) this.#decode(call, this.#arrivingOf(call), list, keyValues);
     return response;
   }
 
-  /** Adds the key-values to the call's response. Undefined if it has no pages. Rejects if one was malformed. */
+  /** Adds the key-values to the call's response. Undefined if it has no chunks. Rejects if one was malformed. */
   complete(call: number, { header, result }: Response): Promise<Response> | undefined {
     const arriving = this.#arriving.get(call);
     if (arriving === undefined) return undefined;
     this.#arriving.delete(call);
     return new Promise((resolve, reject) =>
       this.after(() => {
-        if (arriving.pages === undefined) reject(arriving.error);
-        else resolve(responseOf(header, arriving.pages.complete(result)));
+        if (arriving.chunks === undefined) reject(arriving.error);
+        else resolve(responseOf(header, arriving.chunks.complete(result)));
       }),
     );
   }
@@ -82,11 +82,11 @@ export class PageDecoder {
   /** The call has failed. */
   forget(call: number): void {
     const arriving = this.#arriving.get(call);
-    if (arriving !== undefined) arriving.pages = undefined;
+    if (arriving !== undefined) arriving.chunks = undefined;
     this.#arriving.delete(call);
   }
 
-  /** Calls `step` when all pages so far are decoded. */
+  /** Calls `step` when all chunks so far are decoded. */
   after(step: () => void): void {
     if (this.#steps.push(step) === 1) void this.#run();
   }
@@ -100,7 +100,7 @@ export class PageDecoder {
   }
 
   #arrivingOf(call: number): Arriving {
-    const arriving = this.#arriving.get(call) ?? { pages: new ReceivedPages(), bytes: 0 };
+    const arriving = this.#arriving.get(call) ?? { chunks: new ReceivedChunks(), bytes: 0 };
     this.#arriving.set(call, arriving);
     return arriving;
   }
@@ -109,9 +109,9 @@ export class PageDecoder {
     this.after(() => {
       this.#current = call;
       try {
-        arriving.pages?.add(list, keyValues, inPlace);
+        arriving.chunks?.add(list, keyValues, inPlace);
       } catch (error) {
-        arriving.pages = undefined;
+        arriving.chunks = undefined;
         arriving.error = error;
       }
     });
@@ -120,24 +120,24 @@ export class PageDecoder {
   /** Returns credit for a quarter of the window at a time. That takes few messages, and the window does not run out. */
   #credit(bytes: number): void {
     this.#unreturnedBytes += bytes;
-    if (4 * this.#unreturnedBytes < PAGE_WINDOW_BYTES) return;
+    if (4 * this.#unreturnedBytes < CHUNK_WINDOW_BYTES) return;
     this.#sendCredit(this.#unreturnedBytes);
     this.#unreturnedBytes = 0;
   }
 }
 
 /** Reads a response as if its lists were empty, and notes where their key-values are. */
-class PageCutter extends MsgpackReader {
-  readonly pages: (readonly [list: number, keyValues: Uint8Array])[] = [];
+class ChunkCutter extends MsgpackReader {
+  readonly chunks: (readonly [list: number, keyValues: Uint8Array])[] = [];
   #lists = 0;
 
   override keyValueCount(): number {
     const [list, count] = [this.#lists++, this.array()];
-    const kv = new PageCursor(this.rest);
+    const kv = new ChunkCursor(this.rest);
     for (let done = 1, start = 0; done <= count; done++) {
       if (!(kv.next() && kv.end <= kv.bytes.length && kv.end > kv.start)) throw new RangeError("truncated");
-      if (done < count && done % PAGE_KEYS !== 0 && kv.end - start < CUT_BYTES) continue;
-      this.pages.push([list, kv.bytes.subarray(start, kv.end)]);
+      if (done < count && done % CHUNK_KEYS !== 0 && kv.end - start < CUT_BYTES) continue;
+      this.chunks.push([list, kv.bytes.subarray(start, kv.end)]);
       start = kv.end;
     }
     this.skip(kv.end);
