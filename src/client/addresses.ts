@@ -8,7 +8,7 @@ export const DEFAULT_ENDPOINTS = "127.0.0.1:7400,127.0.0.1:7402,127.0.0.1:7404";
 export function endpointUrl(endpoint: string, secure = false): string {
   if (/^[a-z]+:\/\//i.test(endpoint)) return endpoint;
   // A URL would take the number for an IP address.
-  if (/^\d+$/.test(endpoint)) throw badConfig(`write host:${endpoint}, not ${endpoint}`);
+  if (/^\d+$/.test(endpoint)) throw badConfig(`the endpoint ${endpoint} has no host: write 127.0.0.1:${endpoint}`);
   const isHost = /^([^:/]+|\[[^\]]+\])$/.test(endpoint);
   return `${secure ? "wss" : "ws"}://${endpoint}${isHost ? ":7400" : ""}`;
 }

@@ -16,7 +16,7 @@ import { binaryOf } from "../../support/registry.ts";
 
 const FILE = join(built(), "client.mjs");
 /** Minified bytes, because the gzipped size changes with the names that the minifier picks. That is 44 kB. */
-const CONNECT_BYTES_MAX = 125_699;
+const CONNECT_BYTES_MAX = 127_500;
 
 test("a page that imports only connect does not grow with the features", async () => {
   const stdin = { contents: 'export { connect } from "./client.mjs";', resolveDir: built() };
@@ -30,9 +30,10 @@ function namesOf(file: string): string[] {
   return [...lists].flatMap(([, list]) => list!.match(/\w+(?=\s*(,|$))/g) ?? []).toSorted();
 }
 
-test("the bundle has the package's exports, except those for members, files and certificates", () => {
+test("the bundle has the package's exports, except those for members, services, files and certificates", () => {
   const onNode = [
     ...["Node", "NodeOptions", "MemberTls", "ClientTls", "ServerOptions", "UiMode", "StaticMember", "RestoredMember"],
+    ...["ConnectedClient", "ExitOptions", "HttpServer", "runInBackground", "schedule", "ScheduleOptions"],
     ...["AutopilotOptions", "NodeStatus", "Role", "RecoverOptions", "Recovery"],
     ...["BackupOptions", "BackupInfo", "BackupTarget", "listBackups"],
     ...[

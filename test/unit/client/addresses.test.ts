@@ -16,13 +16,13 @@ test.each([
 });
 
 test("a port alone is refused, because a URL would take it for an IP address", async () => {
-  expect(() => endpointUrl("7400")).toThrow("write host:7400");
+  expect(() => endpointUrl("7400")).toThrow("write 127.0.0.1:7400");
   await expect(connect({ endpoints: "7400" })).rejects.toMatchObject({ code: "BAD_CONFIG" });
 });
 
 test("an endpoint that is no text is named", async () => {
   await expect(connect({ endpoints: ["127.0.0.1:1", undefined!] })).rejects.toThrow(
-    "endpoints[1] must be text, not undefined",
+    "endpoints[1] must be an address, not undefined",
   );
 });
 

@@ -227,7 +227,7 @@ describe("a missing client argument", () => {
       .txn()
       .then(stray as never)
       .commit();
-    await expect(committed).rejects.toThrow(/then\[0\] runs outside the transaction.*`op`/);
+    await expect(committed).rejects.toThrow(/then\[0\] is a promise, so its call runs outside the transaction.*`op`/);
     await stray;
   });
 
