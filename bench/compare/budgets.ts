@@ -1,5 +1,6 @@
 /** The performance budgets. Each is checked against the results of the same run, never against an earlier one. */
 import { median } from "../support/statistics.ts";
+import { BULK_CASES } from "./bulk-jobs.ts";
 import { ratios, type Sample, type Sizes, summary } from "./comparison.ts";
 import { EMBEDDED_GET } from "./embedded.ts";
 import { ELECTION_TIMEOUT_MS, FAIL_OVER_CASE } from "./fail-over.ts";
@@ -124,6 +125,14 @@ export function verdicts(samples: readonly Sample[], sizes: Pick<Sizes, "waiters
     add(`Queue on ${contender}, ${GROUP_CASES[1]}: CPU time`, divided(long, short), "x a short group", "<=", 1.5);
   }
   for (const name of LONE_CASES) add(`Queue, ${name}`, of("quorate", "jobs", name, "entries"), "log entries", "<=", 3);
+  for (const [kind, metric, base, bound] of [
+    ["add", "elapsedMs", BULLMQ, 1],
+    ["clear", "elapsedMs", BULLMQ, 3],
+    ["idle", "cpuMs", "baseline", 1.25],
+  ] as const) {
+    add(`Queue, ${BULK_CASES[kind]}`, ratio("bulk-jobs", BULK_CASES[kind], metric, base), `x ${base}`, "<=", bound);
+  }
+  add(`Queue, ${BULK_CASES.urgent}`, of("quorate", "bulk-jobs", BULK_CASES.urgent, "worstMs"), "ms", "<=", 100);
   for (const name of COUNTER_CASES)
     add(`increment, ${name}: ops/s`, ratio("counter", name, "opsPerSecond", STM), "x stm", ">=", 100);
   add("many watchers: ops/s", ratio("watch-many", "100 clients", "opsPerSecond"), "x etcd", ">=", 2.5);

@@ -19,6 +19,7 @@ import { machineLine } from "../support/machine.ts";
 import { duration, Progress } from "../support/progress.ts";
 import { Scratch } from "../support/scratch.ts";
 import { verdicts } from "./budgets.ts";
+import { bulkJobs } from "./bulk-jobs.ts";
 import type { Contender } from "./cluster.ts";
 import { coldStart } from "./cold-start.ts";
 import { type Benchmark, Comparison, type Sizes } from "./comparison.ts";
@@ -45,6 +46,7 @@ const BENCHMARKS: readonly Benchmark[] = [
   ...loadBenchmarks,
   ...lockBenchmarks,
   ...jobBenchmarks,
+  bulkJobs,
   rateLimits,
   follower,
   kubernetes,

@@ -10,7 +10,7 @@ export interface MeasureFlags {
 }
 
 /** The CPU time of this process, and on Linux also of the servers. */
-function cpuMs({ pid }: MeasureFlags): number {
+export function cpuMs({ pid }: MeasureFlags): number {
   const { user, system } = process.cpuUsage();
   const pids = pid === undefined || process.platform !== "linux" ? [] : pid.split(",");
   return pids.reduce((sum, each) => sum + 1_000 * cpuSeconds(Number(each)), (user + system) / 1_000);
