@@ -39,7 +39,7 @@ if (isMainThread) {
   Node.open = (options) => {
     // The service always has a backup target, but some scenarios test a cluster without one.
     const backup = REPLICA_BACKUP_MS && { ...options.backup, intervalMs: Number(REPLICA_BACKUP_MS) };
-    const autopilot = process.env.REPLICA_DEFAULT_GRACE ? true : options.autopilot;
+    const autopilot = { ...options.autopilot, ...(process.env.REPLICA_DEFAULT_GRACE && { graceMs: undefined }) };
     opened = open({ ...options, autopilot, backup, reroute: REPLICA_REROUTE && JSON.parse(REPLICA_REROUTE) });
     return opened;
   };
