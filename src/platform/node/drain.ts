@@ -3,7 +3,9 @@ import type { Server, ServerResponse } from "node:http";
 
 /** A server of `node:http` or `node:https`. */
 export interface HttpServer {
+  /** Stops listening, and calls back when all connections have ended. */
   close(callback?: (error?: Error) => void): unknown;
+  /** Cuts the connections that are still open. */
   closeAllConnections(): void;
 }
 
