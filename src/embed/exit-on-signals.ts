@@ -29,6 +29,8 @@ export interface Stoppable {
   readonly clock: Clock;
   /** Resolves when it has stopped, with the error if that was fatal. */
   readonly closed: Promise<StoreError | undefined>;
+  /** Resolves at a fatal error, if calls can fail with that before `closed` resolves. */
+  readonly failed?: Promise<StoreError> | undefined;
   /** Returns the grace, which is `graceMs` if that is given. */
   setGrace(graceMs: number | undefined): number;
   /** Stops the workers, schedules and background tasks, and resolves when they have ended. Calls work until `close`. */
@@ -89,7 +91,7 @@ export function exitOnSignals(target: Stoppable, options: ExitOptions): void {
     process.on("uncaughtException", (error) => {
       if (!StoreError.is(error, "STOPPED") && !StoreError.is(error, "CANCELLED")) fail(error);
     });
-    if (!isFatal) await withinGrace(drain, target.stop());
+    await (isFatal ? target.closed : withinGrace(drain, target.stop()));
     const closing = target.close().catch(fail);
     const error = await target.closed;
     // After a fatal error, a thread may hang.
@@ -105,7 +107,7 @@ export function exitOnSignals(target: Stoppable, options: ExitOptions): void {
   }
 
   for (const signal of signals) process.on(signal, Object.assign(onSignal, { [OURS]: true }));
-  void target.closed.then((error) => {
+  void Promise.race([target.closed, target.failed ?? target.closed]).then((error) => {
     if (stoppedAt !== undefined) return;
     if (error !== undefined) void stop(true);
     // The application has closed it, as a test does.

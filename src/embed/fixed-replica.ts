@@ -31,6 +31,7 @@ export function fixedReplica(member: LocalMember): LocalReplica {
     },
     server: member,
     stopped: member.stopped,
+    failed: new Promise((resolve) => member.onFailure(resolve)),
     onChange: changes.add,
     bootstrap: () => Promise.reject(badConfig("bootstrap() needs the autopilot")),
     recover: () => Promise.reject(badConfig("recover() needs the autopilot")),

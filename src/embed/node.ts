@@ -401,7 +401,8 @@ export class Node implements AsyncDisposable {
       void this.handover();
       return router.stopTasks();
     };
-    exitOnSignals({ clock: router.clock, closed: this.closed, setGrace, stop, close: () => this.close() }, options);
+    const { stopped: closed, failed } = this.#replica;
+    exitOnSignals({ clock: router.clock, closed, failed, setGrace, stop, close: () => this.close() }, options);
   }
 
   /**

@@ -160,6 +160,21 @@ test("a fatal error of the store runs cleanUp, and exits with 1", async () => {
   });
 });
 
+test.each([false, true])("so does one that a call meets first: no autopilot, and thread is %s", async (thread) => {
+  const source = `${HEAD}
+    const node = await Node.open({ dir: "data", thread: ${thread} });
+    node.exitOnSignals({ cleanUp: () => console.log("cleanUp") });
+    const queue = new Queue(node.client(), "q");
+    queue.work(forEver);
+    for (;;) await queue.add("x".repeat(60_000));`;
+  const program = ["-c", 'ulimit -f 1000; exec "$0" "$@"', process.execPath, "--input-type=module", "-e", source];
+  expect(await start([], { executable: "sh", program, cwd: temporaryDir() }).ended).toMatchObject({
+    code: 1,
+    stdout: "cleanUp\n",
+    stderr: expect.stringContaining("DISK_FAILED"),
+  });
+});
+
 test("it refuses a second call and wrong options, and leaves no listener after the application's own close", async () => {
   const before = process.listenerCount("SIGUSR2");
   const [node, other] = [await Node.open(), await openNode({ autopilot: true })];
