@@ -70,11 +70,10 @@ export function withEnvironment({ env = {}, ...options }: NodeOptions): NodeOpti
     if (value) read[option] = value;
   }
 
-  const { discovery: text, zone, url, ...rest } = read;
+  const { discovery, zone, url, ...rest } = read;
   const { autopilot, backup } = options;
-  if (!autopilot && (text ?? zone) !== undefined)
+  if (!autopilot && (discovery ?? zone) !== undefined)
     throw badConfig(`${setOf(["discovery", "zone"])} needs the option autopilot`);
-  const discovery = text === undefined || isDnsName(text) ? text : text.split(",").map((each) => each.trim());
   const placement = { ...(discovery && { discovery }), ...(zone && { zone }) };
   return {
     ...options,

@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { buildProgram } from "../../../src/cli/program.ts";
 import { IGNORED, READ, REFUSED, variablesOf, withEnvironment } from "../../../src/embed/environment.ts";
+import { Node } from "../../../src/index.ts";
 import { thrown } from "../../support/failure.ts";
 import { processWarnings } from "../../support/warnings.ts";
 
@@ -36,7 +37,7 @@ test("a variable overrides its option, and leaves the others", () => {
     listenPeerUrl: "ws://a:2",
     advertiseClientUrl: "ws://b:1",
     advertisePeerUrl: "ws://b:2",
-    autopilot: { voters: 5, discovery: ["a:2", "b:2"], zone: "east" },
+    autopilot: { voters: 5, discovery: "a:2, b:2", zone: "east" },
     backup: { url: "s3://bucket", intervalMs: 9 },
     thread: true,
   });
@@ -57,6 +58,12 @@ test.each([
 ])("%j is refused by name", (env) => {
   const message = expect.stringContaining(Object.keys(env)[0]!);
   expect(thrown(() => withEnvironment({ env }))).toMatchObject({ code: "BAD_CONFIG", message });
+});
+
+test('a name without its "dns:" is refused as in the option, because it would lead to only one replica', async () => {
+  const env = { QUORATE_DISCOVERY: "localhost", QUORATE_LISTEN_PEER_URLS: "ws://127.0.0.1:0" };
+  const opened = Node.open({ autopilot: { bootstrap: "manual" }, env }).then((node) => node.close());
+  await expect(opened).rejects.toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("dns:HOST") });
 });
 
 test("a setting that only tunes causes a warning, and the variables of a Service named quorate do nothing", () => {
