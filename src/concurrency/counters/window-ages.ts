@@ -12,7 +12,8 @@ export class WindowAges {
   /** The milliseconds until the window ends, at most `windowMs`. `wallNow` is Unix time, and `now` is monotonic. */
   msLeft(wholeKey: string, windowMs: number, until: number, wallNow: number, now: number): number {
     const left = until - wallNow;
-    if (left <= windowMs && this.#firstSeen.isEmpty) return left;
+    // A window that opens now has this end too. It would be taken for the old one, and each call would open it again.
+    if (left === windowMs || (left < windowMs && this.#firstSeen.isEmpty)) return left;
     const name = `${windowMs} ${wholeKey}`;
     const seen = this.#firstSeen.get(name);
     if (seen?.until === until) return Math.min(left, windowMs - Math.floor(now - seen.at));
