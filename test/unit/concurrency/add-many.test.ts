@@ -50,6 +50,12 @@ test.each([
   expect(await counts()).toEqual({ ...NONE, ready: expected.details.added });
 });
 
+test("a sparse list fails at its first hole, whatever its length", async () => {
+  const { stage, queue } = await openQueues();
+  const error = await stage.failure(queue.addMany(Object.assign(numbers(2), { length: 2 ** 32 - 1 })));
+  expect(error).toMatchObject({ code: "INVALID_REQUEST", message: expect.stringContaining("jobs[2]") });
+});
+
 test("an abort adds no further job", async () => {
   const { stage, queue, counts } = await openQueues();
   const error = await stage.failure(queue.addMany(numbers(3), { signal: AbortSignal.abort() }));

@@ -134,6 +134,7 @@ test.each<[string, unknown, object, string]>([
   ["0 0 30 2 *", "a", {}, "INVALID_REQUEST"],
   ["2040-01-01T00:00:00", "a", {}, "INVALID_REQUEST"],
   [NIGHTLY, "a", { timezone: "Europe/Atlantis" }, "INVALID_REQUEST"],
+  [NIGHTLY, "a", { timezone: "" }, "INVALID_REQUEST"],
   [NIGHTLY, "a", { maxLateMs: 60 }, "INVALID_REQUEST"],
   [NIGHTLY, "a", { tz: "UTC" }, "INVALID_REQUEST"],
   [NIGHTLY, 1, {}, "INVALID_VALUE"],

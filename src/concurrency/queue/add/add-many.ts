@@ -16,8 +16,9 @@ export async function addMany<T>(
 ): Promise<readonly AddResult[]> {
   const slice = TimeSlice.of(host.client.host.clock);
   const adds: AddOp[] = [];
-  // A copy, because the application may change its list meanwhile.
-  for (const job of [...jobs]) {
+  // A copy, because the application may change its list meanwhile. It ends with the first hole, since a sparse list may be huge.
+  const hole = jobs.findIndex((job) => !job);
+  for (const job of jobs.slice(0, hole < 0 ? jobs.length : hole + 1)) {
     if (slice.isOver()) await slice.next();
     if (call.signal?.aborted)
       throw explained(new StoreError("CANCELLED", { cause: call.signal.reason }), "No job was added", 0, 0);

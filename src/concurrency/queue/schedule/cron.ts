@@ -14,6 +14,8 @@ let library: Promise<typeof import("croner")> | undefined;
 export async function parseCron(expression: string, timezone: string, now: number): Promise<NextTick> {
   const { Cron } = await (library ??= import("croner"));
   try {
+    // The library would take the zone of the machine, which may differ between the replicas.
+    if (timezone === "") throw new Error("the time zone is empty");
     const cron = new Cron(expression, { timezone });
     // The library takes a date too, for a single run.
     if (cron.getPattern() === undefined || cron.nextRun(dateOf(now)) === null) throw new Error("it has no ticks");
