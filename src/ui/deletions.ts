@@ -3,8 +3,9 @@
  * their mistake. So a deletion and its undo belong to the session, and go on when their panel is closed.
  */
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { deletedIn, deleteKeys, type FolderContext, type KeySpan, type PastKey, restore } from "./folder-operations.ts";
+import { deletedIn, deleteKeys, type FolderContext, type KeySpan } from "./folder-operations.ts";
 import { longWrite } from "./long-writes.ts";
+import { type LeftOut, restore } from "./restore.ts";
 import { toAddress } from "./text.ts";
 
 export interface Deletion {
@@ -16,8 +17,8 @@ export interface Deletion {
   readonly parts: readonly KeySpan[];
   /** The deletion of the same folder before this one, if that can still be undone. */
   readonly earlier: Deletion | undefined;
-  /** The keys that the undo has left out. */
-  readonly tooLarge?: readonly PastKey[] | undefined;
+  /** What the undo has left out. */
+  readonly leftOut?: readonly LeftOut[] | undefined;
   readonly restoredCount?: number | undefined;
   /** A compaction has taken some or all of the parts. */
   readonly isCompacted?: boolean | undefined;
@@ -30,8 +31,8 @@ export const isRunning = (deletion: Deletion | undefined): boolean =>
 
 /** False if nothing is left to undo or to report. */
 export function needsAttention(deletion: Deletion): boolean {
-  const { parts, earlier, tooLarge = [], error, hasConflict = false } = deletion;
-  return isRunning(deletion) || parts.length + tooLarge.length > 0 || (earlier ?? error) !== undefined || hasConflict;
+  const { parts, earlier, leftOut = [], error, hasConflict = false } = deletion;
+  return isRunning(deletion) || parts.length + leftOut.length > 0 || (earlier ?? error) !== undefined || hasConflict;
 }
 
 /** The deletion without what lies before the revision `first`. It is the same object if nothing does. */
@@ -102,8 +103,10 @@ export class Deletions extends EventTarget {
     };
     onProgress(0);
     try {
-      const { tooLarge } = await longWrite(() => restore(this.#recorded(work), deletedIn(work, parts), onProgress));
-      this.#set(folder, { step: "restored", count, parts: [], earlier, isCompacted, restoredCount, tooLarge });
+      const { leftOut } = await longWrite(async () =>
+        restore(this.#recorded(work), await deletedIn(work, parts), onProgress),
+      );
+      this.#set(folder, { step: "restored", count, parts: [], earlier, isCompacted, restoredCount, leftOut });
     } catch (error) {
       this.#set(folder, { step: "stopped", count, parts, earlier, isCompacted, restoredCount, error: error as Error });
     }

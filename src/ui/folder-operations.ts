@@ -1,14 +1,15 @@
-/** Counts, deletes and restores the keys of a folder. The batches are small, because a member applies each without yielding. */
+/** Counts and deletes the keys of a folder, and finds the deleted ones. The batches are small, because a member applies each without yielding. */
 import { compareBytes, EMPTY } from "../base/bytes.ts";
 import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 import { compare, op } from "../client/txn.ts";
+import { queuesOf } from "../concurrency/queue/copy.ts";
+import type { KeyValue } from "../protocol/key-value.ts";
 import { following } from "../protocol/range.ts";
 import { NO_KEY } from "./text.ts";
 
-/** etcd allows at most 128 operations and 1.5 MiB in a transaction. */
-const MAX_TXN_KEYS = 100;
-const MAX_TXN_BYTES = 1 << 20;
+/** etcd allows at most 128 operations in a transaction. */
+export const MAX_TXN_KEYS = 100;
 /** How many keys are counted or deleted at once. */
 export const BATCH_KEYS = 1_000;
 /** A member rejects reads while more than 16 MiB of responses are in flight. Ten values of 1.5 MiB fit. */
@@ -29,10 +30,8 @@ export interface FolderContext extends FolderReader {
 export interface PastKey {
   readonly key: Uint8Array;
   readonly revision: number;
-}
-
-interface PastValue extends PastKey {
-  readonly value: Uint8Array;
+  /** The store is known to have a key with this name. */
+  readonly exists?: boolean;
 }
 
 /** The keys after `after`, up to and including `last`. Without these two, the whole folder. */
@@ -110,81 +109,28 @@ export async function* findDeleted(work: FolderContext, part: KeySpan) {
     // Without the signal, because older releases of etcd cannot cancel a transaction that only reads.
     const finds = work.client.txn().then(...keys.map(find));
     const { results } = await finds.commit();
-    const deleted = keys.filter((_, i) => results[i]?.count === 0);
-    yield { scanned: keys.length, deleted: deleted.map((key) => ({ key, revision: part.revision! })) };
+    const all = keys.map((key, i) => ({ key, revision: part.revision!, exists: results[i]?.count !== 0 }));
+    yield { scanned: keys.length, all, deleted: all.filter(({ exists }) => !exists) };
   }
 }
 
 /** The keys that had no lease. The others are not restored, because without their lease they would never expire. */
 export async function unleased({ client, signal }: FolderContext, keys: readonly PastKey[], keysOnly = false) {
-  const found: PastValue[] = [];
-  const read = async ({ key, revision }: PastKey): Promise<readonly PastValue[]> => {
+  const found: KeyValue[] = [];
+  const read = async ({ key, revision }: PastKey): Promise<readonly KeyValue[]> => {
     const { kvs } = await client.get(key, { revision, keysOnly, signal });
-    return kvs.filter(({ lease }) => lease === 0n).map(({ value }) => ({ key, revision, value }));
+    return kvs.filter(({ lease }) => lease === 0n);
   };
   for (let i = 0; i < keys.length; i += READ_CONCURRENCY)
     found.push(...(await Promise.all(keys.slice(i, i + READ_CONCURRENCY).map(read))).flat());
   return found;
 }
 
-/** The bytes that a key-value takes in a transaction. The key appears twice: in the compare and in the put. */
-const sizeOf = ({ key, value }: PastValue): number => 2 * key.length + value.length;
-
-interface Restored {
-  count: number;
-  /** A plain put could write these values, but might overwrite a new one. With the compare, they exceed the limit. */
-  readonly tooLarge: PastKey[];
-}
-
-/** Writes only keys that still do not exist. */
-async function restoreKeys(
-  { client, signal, changed }: FolderContext,
-  kvs: readonly PastValue[],
-  restored: Restored,
-): Promise<void> {
-  const put = ({ key, value }: PastValue) => op.txn([compare.version(key, "=", 0)], [op.put(key, value)]);
-  let maxBytes = MAX_TXN_BYTES;
-  for (let left = kvs; left.length > 0;) {
-    let [size, bytes] = [0, 0];
-    while (size < left.length && (size === 0 || bytes + sizeOf(left[size]!) <= maxBytes)) {
-      bytes += sizeOf(left[size]!);
-      size += 1;
-    }
-    try {
-      const puts = client.txn({ signal }).then(...left.slice(0, size).map(put));
-      const { results, header } = await puts.commit();
-      changed(header.revision);
-      restored.count += results.filter(({ succeeded }) => succeeded).length;
-    } catch (error) {
-      if (!StoreError.is(error, "REQUEST_TOO_LARGE")) throw error;
-      if (size > 1) {
-        // This cluster has a lower limit than the default.
-        maxBytes = bytes / 2;
-        continue;
-      }
-      restored.tooLarge.push({ key: left[0]!.key, revision: left[0]!.revision });
-    }
-    left = left.slice(size);
-  }
-}
-
-/** The deleted keys of these ranges, in batches. */
-export async function* deletedIn(work: FolderContext, parts: readonly KeySpan[]) {
-  for (const part of parts) for await (const { deleted } of findDeleted(work, part)) yield deleted;
-}
-
-/** Restores the keys, and reports their count so far. */
-export async function restore(
-  work: FolderContext,
-  batches: Iterable<readonly PastKey[]> | AsyncIterable<readonly PastKey[]>,
-  onProgress: (count: number) => void,
-): Promise<Readonly<Restored>> {
-  const restored: Restored = { count: 0, tooLarge: [] };
-  for await (const keys of batches) {
-    for (let i = 0; i < keys.length; i += MAX_TXN_KEYS) {
-      await restoreKeys(work, await unleased(work, keys.slice(i, i + MAX_TXN_KEYS)), restored);
-      onProgress(restored.count);
-    }
-  }
-  return restored;
+/** The deleted keys of these ranges. A new job may have the key of an old one, so all keys of queues are among them. */
+export async function deletedIn(work: FolderContext, parts: readonly KeySpan[]): Promise<readonly PastKey[]> {
+  const keys: PastKey[] = [];
+  for (const part of parts)
+    for await (const { all } of findDeleted(work, part))
+      keys.push(...all.filter(({ key, exists }) => !exists || queuesOf(key).length > 0));
+  return keys;
 }

@@ -1,10 +1,11 @@
 /** What the panels of a folder share: the offer to restore a deleted folder, and the progress of a restore. */
 import { useRef, useState } from "preact/hooks";
 import { StoreError } from "../base/errors.ts";
-import { type FolderContext, type FolderReader, type PastKey, restore } from "./folder-operations.ts";
+import type { FolderContext, FolderReader, PastKey } from "./folder-operations.ts";
 import { type LastDeletion, lastDeletion } from "./last-deletion.ts";
 import { linkTo } from "./location.ts";
 import { longWrite, reportUnseen } from "./long-writes.ts";
+import { type LeftOut, restore } from "./restore.ts";
 import type { Revisions } from "./revision-picker.tsx";
 import { timeOf } from "./revision-times.ts";
 import { ErrorBanner, useFocus, useQuery, useSession, useUnmounted } from "./session.tsx";
@@ -22,22 +23,38 @@ export interface FolderProps {
 export const restoredText = (count: number): string => `${pluralize(count, "key")} restored`;
 
 const TOO_LARGE = "too large for a write that cannot overwrite a new value";
+const HAS_GROUPS =
+  "the queue has other jobs of groups by now. To run the old jobs, restore a backup, and run a worker on the restored store. It must skip the jobs that this store has";
 
-export function TooLarge({ keys }: { readonly keys: readonly PastKey[] }) {
-  return keys.length === 0 ? null : (
-    <div class="banner" role="alert">
-      <p>
-        Not restored, because {TOO_LARGE}. Copy each with <code>quorate get --rev</code> and <code>quorate put</code>:
-      </p>
-      {keys.map(({ key, revision }) => (
-        <p key={`${revision} ${toAddress(key)}`}>
-          <a class="key" href={`#/keys/${toAddress(key)}?at=${revision}`}>
-            {keyName(key)}
-          </a>{" "}
-          at revision {revision}
-        </p>
+const byReason = (keys: readonly LeftOut[]) => [
+  ...Map.groupBy(keys, ({ isQueue }) => (isQueue ? HAS_GROUPS : TOO_LARGE)),
+];
+
+export function NotRestored({ keys }: { readonly keys: readonly LeftOut[] }) {
+  return (
+    <>
+      {byReason(keys).map(([why, keys]) => (
+        <div key={why} class="banner" role="alert">
+          <p>
+            Not restored, because {why}
+            {why === TOO_LARGE && (
+              <>
+                . Copy each with <code>quorate get --rev</code> and <code>quorate put</code>
+              </>
+            )}
+            :
+          </p>
+          {keys.map(({ key, revision, isQueue }) => (
+            <p key={`${revision} ${toAddress(key)}`}>
+              <a class="key" href={`#/keys/${toAddress(key)}${isQueue ? "/*" : ""}?at=${revision}`}>
+                {keyName(key)}
+              </a>{" "}
+              at revision {revision}
+            </p>
+          ))}
+        </div>
       ))}
-    </div>
+    </>
   );
 }
 
@@ -68,7 +85,7 @@ export function useFolderPanel() {
 
 /** The keys to restore, and the oldest revision that they are read from. */
 type Plan = (work: FolderContext) => Promise<{
-  readonly batches: Iterable<readonly PastKey[]> | AsyncIterable<readonly PastKey[]>;
+  readonly keys: readonly PastKey[];
   readonly revision: number;
   /** How many keys the user has seen on the button, if some of them may not come back. */
   readonly count?: number;
@@ -80,26 +97,28 @@ export function useRestore(folder: FolderProps) {
   const { name, restored } = folder;
   const [isRunning, setRunning] = useState(false);
   const [done, setDone] = useState<number>();
-  const [tooLarge, setTooLarge] = useState<readonly PastKey[]>([]);
+  const [leftOut, setLeftOut] = useState<readonly LeftOut[]>([]);
   const { error, run, signal, work } = useFolderTask(folder, () => setRunning(false));
   const start = (plan: Plan): Promise<void> =>
     run(async () => {
       setRunning(true);
       setDone(0);
-      setTooLarge([]);
+      setLeftOut([]);
       const what = `The restore of ${keyName(name) || "all keys"}`;
       const write = async (): Promise<void> => {
-        const { batches, revision, count: planned = 0 } = await plan(work);
-        const { count, tooLarge } = await restore(work, batches, setDone);
+        const { keys, revision, count: planned = 0 } = await plan(work);
+        const { count, leftOut } = await restore(work, keys, setDone);
         deletions.restoredAt(toAddress(name), revision);
         setRunning(false);
-        setTooLarge(tooLarge);
-        if (tooLarge.length === 0) {
+        setLeftOut(leftOut);
+        if (leftOut.length === 0) {
           setDone(undefined);
           const others = count < planned ? ". The others were attached to a lease, or exist again" : "";
           if (!signal.aborted) restored(restoredText(count) + others);
-        } else if (signal.aborted)
-          reportUnseen(`${what} has left out ${tooLarge.map(({ key }) => keyName(key)).join(", ")}: ${TOO_LARGE}.`);
+        } else if (signal.aborted) {
+          for (const [why, keys] of byReason(leftOut))
+            reportUnseen(`${what} has left out ${keys.map(({ key }) => keyName(key)).join(", ")}: ${why}.`);
+        }
       };
       await longWrite(write, { what, closed: signal });
     });
@@ -107,7 +126,7 @@ export function useRestore(folder: FolderProps) {
     <>
       <ErrorBanner error={error} />
       {done !== undefined && <p role="status">{`${restoredText(done)}${isRunning ? " …" : "."}`}</p>}
-      <TooLarge keys={tooLarge} />
+      <NotRestored keys={leftOut} />
     </>
   );
   return { isRunning, start, status };
@@ -147,7 +166,7 @@ export function DeletedFolder({ name, revisions, revision = Infinity, undoable, 
     restore(async (work) => {
       // The folder may have been filled and deleted again since the offer.
       const keys = ((await find(work)) ?? deletion)[which];
-      return { batches: [keys], revision: keys.at(-1)!.revision, count: keys.length };
+      return { keys, revision: keys.at(-1)!.revision, count: keys.length };
     });
   const { keys, withEarlier } = deletion;
   const when = [timeOf(samples, deletion.revision), `at revision ${formatCount(deletion.revision)}`];

@@ -6,8 +6,8 @@ import { countKeys } from "./folder-operations.ts";
 import {
   DeletedFolder,
   type FolderProps,
+  NotRestored,
   restoredText,
-  TooLarge,
   useFolderPanel,
   useFolderTask,
   useRestore,
@@ -45,7 +45,7 @@ export function Folder(props: FolderProps) {
     setAsked(undefined);
     void deletions.delete(work, seen);
   };
-  const { step, count = 0, parts = [], earlier, restoredCount, tooLarge = [], hasConflict = false } = deletion ?? {};
+  const { step, count = 0, parts = [], earlier, restoredCount, leftOut = [], hasConflict = false } = deletion ?? {};
   const isIdle = asked === undefined && !isRunning(deletion) && !restoring.isRunning;
   const isRoot = name.length === 0;
 
@@ -97,7 +97,8 @@ export function Folder(props: FolderProps) {
         <p role="status">
           {`${restoredText(restoredCount)}${step === "restoring" ? " …" : "."}`}
           {step === "restored" &&
-            restoredCount + tooLarge.length < count &&
+            restoredCount + leftOut.length < count &&
+            !leftOut.some(({ isQueue }) => isQueue) &&
             !deletion?.isCompacted &&
             " The others were attached to a lease, or exist again."}
         </p>
@@ -108,7 +109,7 @@ export function Folder(props: FolderProps) {
           cannot be undone.
         </p>
       )}
-      {asked === undefined && <TooLarge keys={tooLarge} />}
+      {asked === undefined && <NotRestored keys={leftOut} />}
       {isIdle && hasNoKeys === true && (
         // "Undo" covers the user's own deletion, but no later one.
         <DeletedFolder {...props} undoable={parts[0]?.revision} restore={restoring.start} />

@@ -347,14 +347,14 @@ function Tree({ address, past, revisions }: TreeProps) {
 
 /** Leads back to a folder's panel, which has "Undo", and says why a deletion or an undo has stopped. */
 function DeletionStatus({ folder, deletion }: { readonly folder: string; readonly deletion: Deletion }) {
-  const { step, parts, earlier, restoredCount, tooLarge = [] } = deletion;
+  const { step, parts, earlier, restoredCount, leftOut = [] } = deletion;
   const text = keyName(fromAddress(folder));
   const sentences = {
     deleting: `Deleting ${text} …`,
     deleted: `You deleted ${text}.`,
     stopped: `The deletion of ${text} has stopped.`,
     restoring: `Restoring ${text} …`,
-    restored: tooLarge.length > 0 ? `The undo of ${text} has left out keys.` : `You also deleted ${text} earlier.`,
+    restored: leftOut.length > 0 ? `The undo of ${text} has left out keys.` : `You also deleted ${text} earlier.`,
   };
   const hasFailedUndo = step === "stopped" && restoredCount !== undefined;
   return (

@@ -41,7 +41,7 @@ export function PastFolder(props: FolderProps & { readonly revision: number }) {
       setFound({ ...totals, isComplete: true, start });
     });
   const restoreFound = (): Promise<void> =>
-    restore(async (work) => ({ batches: deletedIn(work, [{ revision }]), revision }));
+    restore(async (work) => ({ keys: await deletedIn(work, [{ revision }]), revision }));
 
   return (
     <div class="panel" ref={useFolderPanel()}>

@@ -55,6 +55,8 @@ export function registerMirror(program: QuorateCommand): void {
       "after",
       `\nA key with a lease is copied with its remaining TTL.
 The keys of locks and elections are left out.
+--once and --overwrite copy a job only if --to lacks its id. If both clusters
+have jobs of groups in a queue, they leave that queue out, and exit with 1.
 Without --once, it stops rather than change a key that an application holds in
 --to with a lease.
 Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
@@ -88,6 +90,10 @@ Without --once, it runs until Ctrl-C. To resume later, pass --replace.`,
             onMarkerInside(key) {
               if (!hasWarned) process.stderr.write(`warning: ${markerWarning(decodeUtf8(key), flags.prefix ?? "")}\n`);
               hasWarned = true;
+            },
+            onWarning(warning) {
+              bar.end();
+              process.stderr.write(`warning: ${warning}\n`);
             },
             onRetry(why) {
               if (why !== lastError) process.stderr.write(`retrying: ${why}. ${INCOMPLETE}\n`);

@@ -116,6 +116,15 @@ export async function hasData(client: Client, options: PairsOptions): Promise<bo
   return (await new KeyCursor(client, options).peek()) !== undefined;
 }
 
+/** The keys of the prefix, each page at the latest revision. */
+export async function* keysOf(client: Client, options: PairsOptions & RetryOptions): AsyncGenerator<KeyValue> {
+  const cursor = new KeyCursor(client, options);
+  for (let kv = await cursor.peek(); kv !== undefined; kv = await cursor.peek()) {
+    cursor.take();
+    yield kv;
+  }
+}
+
 function differenceOf(from: KeyValue | undefined, to: KeyValue | undefined): Difference | undefined {
   if (from === undefined) return to && (endsWithLease(to) ? "lease" : "extra");
   if (to === undefined) return endsWithLease(from) ? "lease" : "missing";
@@ -215,8 +224,9 @@ export async function readKeys(
   client: Client,
   keys: readonly Uint8Array[],
   call: CallLimits,
+  revision?: number,
 ): Promise<readonly (KeyValue | undefined)[]> {
-  const gets = keys.map((key) => op.get(key));
+  const gets = keys.map((key) => op.get(key, { revision }));
   try {
     const { results } = await withRetry(client, call, () =>
       client
@@ -230,8 +240,8 @@ export async function readKeys(
     if (keys.length === 1 || !isTooLarge) throw error;
     const half = keys.length >>> 1;
     return [
-      ...(await readKeys(client, keys.slice(0, half), call)),
-      ...(await readKeys(client, keys.slice(half), call)),
+      ...(await readKeys(client, keys.slice(0, half), call, revision)),
+      ...(await readKeys(client, keys.slice(half), call, revision)),
     ];
   }
 }

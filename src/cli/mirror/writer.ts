@@ -179,6 +179,24 @@ export class MirrorWriter implements AsyncDisposable {
     }
   }
 
+  /**
+   * Writes transactions that have their own conditions, each of which puts its `key`. Returns whether each has succeeded,
+   * or undefined if the destination has rejected the size of several.
+   */
+  async writeEach(txns: readonly Pick<Write, "key" | "op">[]): Promise<readonly boolean[] | undefined> {
+    let results: TxnResult["results"] | undefined;
+    try {
+      results = await this.#commit(txns.map((txn) => ({ ...txn, hasTtl: false, lease: NO_LEASE })));
+    } catch (error) {
+      if (isTooLarge(error) && txns.length > 1) return undefined;
+      throw error;
+    }
+    if (results !== undefined) return results.map((result) => (result as TxnResult).succeeded);
+    const [keys, revision] = [txns.map(({ key }) => key), this.#markerRevision];
+    const found = await withRetry(this.#to, this.#options, (call) => readKeys(this.#to, keys, call, revision));
+    return found.map((kv) => kv?.modRevision === revision);
+  }
+
   /** Writes the batch. */
   async flush(): Promise<void> {
     const { transactions } = this.#batch;
@@ -206,7 +224,7 @@ export class MirrorWriter implements AsyncDisposable {
     // Only the latest change of each key is written.
     const writes = [...new Map(transactions.flat().map((write) => [toByteString(write.key), write])).values()];
     try {
-      return await this.#commit(writes);
+      return void (await this.#commit(writes));
     } catch (error) {
       if (!isTooLarge(error)) throw error;
     }
@@ -273,7 +291,7 @@ export class MirrorWriter implements AsyncDisposable {
   /** With `skipsLeased`, each put has a condition of its own, so that a key that is skipped does not fail the batch. */
   #opOf({ key, op: plain, hasTtl }: Write): Op {
     const { skipsLeased, skipsExisting } = this.#options;
-    if (!skipsLeased) return plain;
+    if (!skipsLeased || plain.request.kind === "txn") return plain;
     // With a TTL, an existing key would expire.
     const mustBeNew = skipsExisting === true || hasTtl;
     return op.txn([mustBeNew ? compare.modRevision(key, "=", 0) : compare.lease(key, "=", NO_LEASE)], [plain]);
@@ -311,10 +329,11 @@ export class MirrorWriter implements AsyncDisposable {
     return result;
   }
 
-  async #commit(writes: readonly Write[]): Promise<void> {
+  /** Returns the results of the writes, or undefined if their response was lost. */
+  async #commit(writes: readonly Write[]): Promise<TxnResult["results"] | undefined> {
     const { onRetry } = this.#options;
     const putMarker = op.put(this.#markerKey, "", { lease: this.#session.lease });
-    await withRetry(this.#to, this.#options, async (call) => {
+    return await withRetry(this.#to, this.#options, async (call) => {
       // The key of such a put often has a lease already. And on etcd, a failed attempt would grant leases in vain.
       let guarded = writes.some(({ hasTtl }) => hasTtl) ? await this.#withLeases(writes, call) : writes;
       for (;;) {
@@ -331,7 +350,7 @@ export class MirrorWriter implements AsyncDisposable {
           guarded = await this.#withLeases(guarded, call);
         } else {
           this.#markerRevision = marker;
-          return;
+          return written.succeeded ? written.results.slice(1) : undefined;
         }
       }
     });

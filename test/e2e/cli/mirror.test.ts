@@ -7,6 +7,7 @@ import { compareClusters } from "../../../src/cli/mirror/diff.ts";
 import { mirror, type SyncCounts } from "../../../src/cli/mirror/mirror.ts";
 import { Client } from "../../../src/client/client.ts";
 import { op } from "../../../src/client/txn.ts";
+import { Queue } from "../../../src/concurrency/queue/queue.ts";
 import type { Node } from "../../../src/embed/node.ts";
 import { silent } from "../../../src/platform/log.ts";
 import { NodeClock } from "../../../src/platform/node/clock.ts";
@@ -85,6 +86,28 @@ test("mirror --once copies, says what it has skipped, and ends", async () => {
   expect(await two.client().getText("a")).toBe("newer");
   expect(await quorate([...command, "--overwrite"])).toEqual({ code: 0, stdout, stderr: "" });
   expect(await two.client().getText("a")).toBe("restored");
+});
+
+test("mirror --once names each queue that it leaves out, copies all else, and exits with 1", async () => {
+  const [one, two] = [await openNode(), await openNode()];
+  for (const node of [one, two]) {
+    for (const name of ["hooks", "mail"]) await new Queue(node.client(), name).add(0, { group: "ada" });
+    await new Queue(node.client(), "plain").add(0, { id: "same" });
+  }
+  await one.client().put("key", "restored");
+  const { code, stdout, stderr } = await quorate([
+    "mirror",
+    "--from",
+    one.clientUrl!,
+    "--to",
+    two.clientUrl!,
+    "--once",
+  ]);
+  expect([code, stdout]).toEqual([1, expect.stringMatching(/^copied 1 keys/)]);
+  expect(stderr.trim().split("\n")).toEqual([
+    expect.stringMatching(/^warning: 1 jobs were not copied/),
+    expect.stringMatching(/^Error: left out the queue "hooks" and the queue "mail".*run a worker on the restored/),
+  ]);
 });
 
 test("a mirror that loses its source says that the copy is incomplete, at once and at Ctrl-C", {

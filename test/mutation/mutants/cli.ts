@@ -9,6 +9,12 @@ const mirror = (id: string, what: string, edit: Edit, name: string): Mutant => (
   probe: { kind: "rule", file: "test/integration/mirror.test.ts", name },
 });
 
+/** Breaks a rule for the copy of a queue. */
+const queueCopy = (id: string, what: string, edit: Edit, name: string): Mutant => ({
+  ...mirror(id, what, edit, name),
+  probe: { kind: "rule", file: "test/integration/mirror-queues.test.ts", name },
+});
+
 export const CLI_MUTANTS: readonly Mutant[] = [
   {
     id: "cli-takes-any-response",
@@ -199,5 +205,29 @@ export const CLI_MUTANTS: readonly Mutant[] = [
     "a transaction arrives in parts",
     { in: "byRevision", find: "last?.[0]?.kv.modRevision === event.kv.modRevision", replace: "last?.length === 0" },
     "arrives whole if.*many wait",
+  ),
+  queueCopy(
+    "merges-groups",
+    "a queue is copied although both sides have jobs of groups",
+    { in: "planCopy", find: "if (isMixed &&", replace: "if (false &&" },
+    "is left out with.*all else is copied",
+  ),
+  queueCopy(
+    "abandons-begun-queue",
+    "a second run leaves the groups of an interrupted copy without their heads",
+    { in: "planCopy", find: "last > 0 && !head && revisionOf(ends[1]) > 0", replace: "false" },
+    "completes a copy that has ended after",
+  ),
+  queueCopy(
+    "fills-taken-group",
+    "old jobs are written into a group that a new job has begun",
+    { in: "planCopy", find: "...bodyOf(job)], guard, group)", replace: "...bodyOf(job)], [], group)" },
+    "a new job has begun since",
+  ),
+  queueCopy(
+    "doubles-id",
+    "an id that is added during the copy gets a second index key",
+    { in: "planCopy", find: "...all.map(isAsRead), ", replace: "" },
+    "keeps a job that is added during",
   ),
 ];
