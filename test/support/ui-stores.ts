@@ -40,15 +40,14 @@ async function etcd(user?: string): Promise<Store> {
   const cluster = await EtcdCluster.start(realEtcd()!, 1);
   onTestFinished(() => cluster[Symbol.asyncDispose]());
   const endpoints = cluster.endpoints.join();
-  const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
-  await ui.until(({ stdout }) => stdout.includes("\n"));
-  // Only now, because `quorate ui` would ask for `--user`, and the page would then need no login.
   if (user !== undefined) {
     const users = new EtcdUsers(`http://${endpoints}`);
     for (const name of ["root", user]) await users.add(name, PASSWORD);
     for (const folder of ["list", "queues"]) await users.grant(user, `${folder}/`, `${folder}0`);
     await users.enable(PASSWORD);
   }
+  const ui = start(["ui", "--endpoints", endpoints, "--port", "0"]);
+  await ui.until(({ stdout }) => stdout.includes("\n"));
   const login = user === undefined ? {} : { username: "root", password: PASSWORD };
   return { ui: ui.stdout.trim(), client: await openClient({ endpoints, ...login }), pid: cluster.pids[0], user };
 }

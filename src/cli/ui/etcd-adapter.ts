@@ -1,7 +1,7 @@
 /** The web UI's backend for a real etcd (`quorate ui`). To the web UI, etcd looks like a quorate member. */
 import { toHex } from "../../base/bytes.ts";
 import { messageOf, StoreError } from "../../base/errors.ts";
-import type { ClusterId, MemberId } from "../../base/ids.ts";
+import { type ClusterId, clusterId, type MemberId, memberId } from "../../base/ids.ts";
 import type { Waiter } from "../../base/waiter.ts";
 import { endpointUrl } from "../../client/addresses.ts";
 import { credentialsOf, type LoginOptions } from "../../client/connection.ts";
@@ -46,8 +46,9 @@ interface UserConnections {
 export class EtcdUiBackend implements SocketHost {
   readonly clock: NodeClock = new NodeClock();
   readonly log: Logger = silent;
-  id!: MemberId;
-  clusterId!: ClusterId;
+  /** These stay if etcd does not tell its ids without a login. A response with other ids carries its own. */
+  id: MemberId = memberId(1);
+  clusterId: ClusterId = clusterId(1);
   /** etcd reports a missing leader itself. */
   readonly isWithoutLeader = false;
   readonly #options: EtcdUiBackendOptions;
@@ -64,14 +65,19 @@ export class EtcdUiBackend implements SocketHost {
   /** Rejects if no endpoint responds. */
   static async open(options: EtcdUiBackendOptions): Promise<EtcdUiBackend> {
     const backend = new EtcdUiBackend(options);
-    const { memberId, clusterId } = await backend.#anonymous.members.connect();
-    backend.id = memberId;
-    backend.clusterId = clusterId;
+    try {
+      ({ memberId: backend.id, clusterId: backend.clusterId } = await backend.#anonymous.members.connect());
+    } catch (error) {
+      // etcd 3.7 tells its status only to a user. The web UI then asks for a login.
+      if (credentialsOf(backend.#anonymous.login) !== undefined || !StoreError.is(error, "UNAUTHENTICATED"))
+        throw error;
+    }
     return backend;
   }
 
   leader(): LeaderChange {
-    return this.#anonymous.members.leader ?? { term: 0, member: undefined };
+    const known = [this.#anonymous, ...this.#users.values()].flatMap(({ members }) => members.leader ?? []);
+    return known.toSorted((a, b) => b.term - a.term)[0] ?? { term: 0, member: undefined };
   }
 
   onLeader(changed: () => void): void {
@@ -180,6 +186,8 @@ export class EtcdUiBackend implements SocketHost {
     const { clusterId, memberId, leader } = await connections.members.connect();
     const token = known ?? toHex(new NodeRandom().bytes(16));
     this.#users.set(token, connections);
+    // These may be the first connections that know a leader.
+    this.#leaderChanged();
     const header = { clusterId, memberId, revision: 0, raftTerm: leader?.term ?? 0 } as Response["header"];
     return { header, result: { kind: "authenticate", token } };
   }
