@@ -25,6 +25,8 @@ describeEachStore((begin) => {
     await client.delete("cat/", { prefix: true });
     await Promise.all(Array.from({ length: 100 }, (_, i) => client.put(`other/${i}`, "")));
     for (let i = 0; i < 10; i++) await client.put(`cat/new-${i}`, "");
+    // A read that ends with a matching change needs no progress. On an old etcd, it would race with the refusal.
+    await client.put("other/last", "");
     const page = await open(store, "changes?find=cat/");
     const [older, deletes] = [page.getByRole("link", { name: "Show older changes" }), page.locator(".chip.delete")];
     await older.waitFor();
@@ -55,6 +57,8 @@ describeEachStore((begin) => {
     const store = await begin();
     await store.client.put("price", "first life");
     await store.client.delete("price");
+    // As above, the read must not end with the delete.
+    await store.client.put("other", "");
     for (let i = 1; i <= 12; i++) await store.client.put("price", String(i));
     const page = await open(store, "keys/price");
     await button(page, "Show older changes").click();
