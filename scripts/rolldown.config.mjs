@@ -119,14 +119,6 @@ export const CLIENTS = [
   forBrowsers("src/browser.ts", { entryFileNames: "client.node.mjs", minify: false }),
 ];
 
-const withoutWorker = {
-  name: "without the worker of a job queue",
-  resolveId: (source, importer) =>
-    source === "./worker/worker.ts" && importer === at("src/concurrency/queue/queue.ts")
-      ? at("src/ui/queues/no-worker.ts")
-      : null,
-};
-
 /** The compiler has checked all calls of the web UI. So the bundler may drop the client's checks of options, and their schemas. */
 const withoutOptionChecks = {
   name: "without the checks of options",
@@ -145,7 +137,7 @@ export const UI = ["src/ui/start.ts", "src/ui/main.tsx"].map((input) => {
   return {
     ...options,
     transform: { ...options.transform, jsx, inject },
-    plugins: [withoutWorker, withoutOptionChecks],
+    plugins: [withoutOptionChecks],
     // The page imports no module only for its side effects.
     treeshake: { moduleSideEffects: false },
   };

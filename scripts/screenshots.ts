@@ -54,10 +54,12 @@ for (const [i, to] of Object.keys(REJECTIONS).entries())
 for (let i = 0; i < 3; i++) {
   void mails.work(async ({ data }) => {
     if (data.to in REJECTIONS) throw new JobError(REJECTIONS[data.to]!, { retry: false });
+    if (data.to === "dan@example.org") throw new JobError("451 try again later", { retryAfterMs: 3_600_000 });
     await delay(1_000);
   });
 }
 while ((await mails.counts()).failed < 3) await delay(100);
+for (let i = 0; i < 13; i++) await mails.add({ to: "dan@example.org", invoice: 4_800 + i }, { group: "dan" });
 for (let i = 0; i < 2_500; i++)
   await mails.add({ to: `user-${i}@example.org`, invoice: i }, { delayMs: i < 40 ? 3_600_000 : 0 });
 async function work(): Promise<never> {
@@ -91,7 +93,7 @@ await finishJobs(0, 14);
 
 mkdirSync(FOLDER, { recursive: true });
 for (const [part, sign, colorScheme] of [
-  ["cluster", "n3", "light"],
+  ["cluster", "is blocked", "light"],
   ["keys/shop/config/checkout", "Show secrets", "dark"],
   ["locks", "scheduler", "light"],
   ["changes?find=jobs/", "jobs/7", "dark"],
@@ -99,7 +101,7 @@ for (const [part, sign, colorScheme] of [
 ] as const) {
   const page = await browser.newPage({
     colorScheme,
-    viewport: { width: 1_200, height: part === "cluster" ? 900 : 720 },
+    viewport: { width: 1_200, height: /^(cluster|queues)/.test(part) ? 900 : 720 },
   });
   await page.goto(`${nodes[0]!.clientUrl!.replace("ws:", "http:")}/ui/#/${part}`);
   const name = /^\w+/.exec(part)![0];

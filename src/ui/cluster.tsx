@@ -13,6 +13,7 @@ import { userFlags } from "./get-command.ts";
 import { HealthIssues, sentence } from "./health-issues.tsx";
 import { useQueryParam } from "./location.ts";
 import { Prose } from "./prose.tsx";
+import { QueueWarnings } from "./queues/queues.tsx";
 import { ErrorBanner, useQuery, useSession } from "./session.tsx";
 import { bytes, duration, formatCount, NO_VALUE, pluralize, timeOfDay } from "./text.ts";
 
@@ -37,7 +38,7 @@ function endpointsOf(members: ClusterStats): readonly string[] {
 }
 
 export function Cluster() {
-  const { isEtcd, isOutdated, user } = useSession();
+  const { isEtcd, isOutdated, mode, user } = useSession();
   const responses = useRef<readonly ClusterStats[]>([]);
   const { response, error } = useQuery(async (client, signal) => {
     const { members } = await client.stats({ signal, timeoutMs: REFRESH_MS });
@@ -78,6 +79,7 @@ export function Cluster() {
       )}
       <ErrorBanner error={error} />
       {issues.length > 0 && <HealthIssues issues={issues} />}
+      {mode !== "status" && <QueueWarnings />}
       <div class="section-header">
         <h2>Members</h2> <span class="muted">Each bar shows a member's replication lag, in log entries.</span>
       </div>

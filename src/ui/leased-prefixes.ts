@@ -1,11 +1,9 @@
-/** Finds locks, elections and the workers of job queues. Each has keys that end with their lease, below one prefix. */
-import { decodeUtf8, encodeUtf8, equalBytes } from "../base/bytes.ts";
+/** Finds locks and elections. Each has keys that end with their lease, below one prefix. */
 import { StoreError } from "../base/errors.ts";
 import type { LeaseId } from "../base/ids.ts";
-import { isObject } from "../base/validate.ts";
 import type { Client } from "../client/client.ts";
 import type { RequestOptions } from "../client/kv.ts";
-import { parsedOrUndefined } from "../concurrency/json.ts";
+import { holderOf, possibleFoldersOf } from "../concurrency/queue/format.ts";
 import { endsWithLease, SLASH } from "../protocol/lock-keys.ts";
 import type { LeaseDetails } from "../protocol/responses.ts";
 import type { UiSession } from "./session.tsx";
@@ -20,19 +18,12 @@ const NO_LEADER_TIMEOUT_MS = 1_000;
 const MAX_LISTED_LEASES = 50;
 /** It lists the keys of a lease only up to this number. A lock has at most 64 names. */
 const MAX_KEYS_OF_LEASE = 100;
-const WORKERS = encodeUtf8("/workers/");
 
 export const searchIntervalMs = ({ isEtcd }: UiSession): number => (isEtcd ? ETCD_REFRESH_MS : REFRESH_MS);
 
 /** A user may see its own key below a prefix without permission to read the whole prefix. */
 export function ignorePermissionDenied(error: unknown): undefined {
   if (!StoreError.is(error, "PERMISSION_DENIED")) throw error;
-}
-
-/** The process in the value of a worker's key. `undefined` for other values. */
-export function workerOf(value: Uint8Array): string | undefined {
-  const fields = parsedOrUndefined(decodeUtf8(value));
-  return isObject(fields) && "version" in fields && typeof fields.holder === "string" ? fields.holder : undefined;
 }
 
 /** `undefined` if the key does not end with its lease. */
@@ -67,24 +58,24 @@ async function prefixesOf(client: Client, leases: readonly LeaseDetails[], optio
 }
 
 /**
- * Searches the leases that expire first. `locks` has the prefixes of locks and elections by their address, and `queues`
- * the addresses of the job queues. With `more`, some may be missing.
+ * Searches the leases that expire first. `locks` has the prefixes of locks and elections by their address. With `more`,
+ * some may be missing.
  */
 export async function searchLeases(client: Client, { isEtcd, leader }: UiSession, signal: AbortSignal) {
   const timeoutMs = leader === undefined && !isEtcd ? NO_LEADER_TIMEOUT_MS : REFRESH_MS;
   const { leases, more } = await client.lease.details({ by: "expiry", signal, timeoutMs });
   const { prefixes: locks, isIncomplete } = await prefixesOf(client, leases, { signal, timeoutMs });
-  const queues: string[] = [];
-  const candidates = [...locks].filter(([, prefix]) => equalBytes(prefix.subarray(-WORKERS.length), WORKERS));
+  // The keys of a queue's workers end with their lease too.
+  const candidates = [...locks].filter(([, name]) =>
+    possibleFoldersOf(name).some(({ prefix, isOfWorkers }) => isOfWorkers && prefix.length === name.length),
+  );
   await Promise.all(
     candidates.map(async ([address, prefix]) => {
       // A lock may be named "workers" too.
       const options = { prefix: true, limit: 1, serializable: true, signal };
       const [kv] = (await client.get(prefix, options).catch(ignorePermissionDenied))?.kvs ?? [];
-      if (kv === undefined || workerOf(kv.value) === undefined) return;
-      locks.delete(address);
-      queues.push(toAddress(prefix.subarray(0, -WORKERS.length)));
+      if (kv !== undefined && holderOf(kv) !== undefined) locks.delete(address);
     }),
   );
-  return { leases, more: more || isIncomplete, locks, queues };
+  return { leases, more: more || isIncomplete, locks };
 }

@@ -24,6 +24,7 @@ import { Locks } from "./locks.tsx";
 import { Login, logOut } from "./login.tsx";
 import { useLongWrites } from "./long-writes.ts";
 import { toggleTheme, useMask } from "./preferences.ts";
+import { newQueueMemory } from "./queue-memory.ts";
 import { Queues } from "./queues/queues.tsx";
 import { restoreScrollPositions } from "./scroll-restoration.ts";
 import {
@@ -73,7 +74,7 @@ function App() {
   /** The name of the last successful login. */
   const [loggedIn, setLoggedIn] = useState<string>();
   const deletions = useDeletions(loggedIn, clusterResets);
-  const knownQueues = useMemo(() => new Set<string>(), [loggedIn, clusterResets]);
+  const queueMemory = useMemo(newQueueMemory, [loggedIn, clusterResets]);
   const longWrites = useLongWrites();
   // An old `UNAUTHENTICATED` would bring the login form back.
   useEffect(() => {
@@ -322,7 +323,7 @@ function App() {
               readOnlyReason,
               isMasked,
               deletions,
-              knownQueues,
+              queueMemory,
               showLogin,
             }}
           >

@@ -6,10 +6,12 @@ import type { Client } from "../client/client.ts";
 import { connectWithObserver } from "../client/connect-browser.ts";
 import type { ClientEvent } from "../client/events.ts";
 import type { RequestOptions } from "../client/kv.ts";
+import { permissionsOf } from "../client/permissions.ts";
 import { holds, type Span, spanOf, ZERO } from "../protocol/range.ts";
 import type { UiMode } from "../protocol/request-table.ts";
 import type { Deletions } from "./deletions.ts";
 import { Prose } from "./prose.tsx";
+import type { QueueMemory } from "./queue-memory.ts";
 
 /** When the tab has been hidden for this long, the web UI closes its connection. */
 const HIDDEN_MS = 30_000;
@@ -54,8 +56,7 @@ export interface UiSession extends ServerInfo {
   /** Masks all values, for screen sharing. */
   readonly isMasked: boolean;
   readonly deletions: Deletions;
-  /** The addresses of the job queues that this user has seen. They stay in the list when their last worker stops. */
-  readonly knownQueues: Set<string>;
+  readonly queueMemory: QueueMemory;
   /** Shows the login form. */
   readonly showLogin: () => void;
 }
@@ -99,15 +100,11 @@ export async function fetchServerInfo(): Promise<ServerInfo | "login"> {
  * The key ranges that a user may write. The member enforces permissions: the web UI only hides buttons that would fail.
  */
 export async function writableRangesOf(client: Client, name: string, call: RequestOptions): Promise<readonly Span[]> {
-  const everything = [spanOf(ZERO, ZERO)];
   try {
-    const { roles } = (await client.request({ kind: "userGet", name }, call)).result;
-    if (roles.includes("root")) return everything;
-    const responses = await Promise.all(roles.map((role) => client.request({ kind: "roleGet", name: role }, call)));
-    const permissions = responses.flatMap(({ result }) => result.permissions).filter(({ type }) => type !== "read");
-    return permissions.map(({ key, rangeEnd }) => spanOf(key, rangeEnd));
+    const permissions = await permissionsOf(client, name, call);
+    return permissions.filter(({ type }) => type !== "read").map(({ key, rangeEnd }) => spanOf(key, rangeEnd));
   } catch {
-    return everything;
+    return [spanOf(ZERO, ZERO)];
   }
 }
 

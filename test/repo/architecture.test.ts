@@ -358,7 +358,7 @@ describe("architecture", () => {
   test("every file in src is reachable from the package's entry points", () => {
     const entries = ["index.ts", "testing/index.ts", "cli/main.ts", "browser.ts", "ui/start.ts", "ui/main.tsx"];
     // The build for browsers uses these instead of larger modules.
-    const replacements = ["protocol/small-packr.ts", "base/small-crc32.ts", "ui/queues/no-worker.ts"];
+    const replacements = ["protocol/small-packr.ts", "base/small-crc32.ts"];
     const reached = new Set([...entries, ...replacements].map((file) => `src/${file}`));
     // The loop also visits what is added to the set meanwhile.
     for (const file of reached) {

@@ -1,9 +1,10 @@
 /** `quorate queue`: shows the jobs of a queue, and retries or removes them. */
 import { Option } from "commander";
+import { decodeUtf8 } from "../../base/bytes.ts";
 import { escapeControls } from "../../base/printable.ts";
 import type { Client } from "../../client/client.ts";
 import type { Action } from "../../concurrency/queue/inspect/changes.ts";
-import type { ClearOptions, JobState, StoredJob } from "../../concurrency/queue/job.ts";
+import type { ClearOptions, JobState, QueueCounts, StoredJob } from "../../concurrency/queue/job.ts";
 import type { Queue } from "../../concurrency/queue/queue.ts";
 import type { QuorateCommand } from "../command.ts";
 import { type CallLimits, withClient } from "../connection.ts";
@@ -36,19 +37,15 @@ interface ListOptions {
 export function registerQueue(program: QuorateCommand): void {
   const command = program
     .subcommand("queue", "show the jobs of a queue, and retry or remove them")
-    .examples("$ quorate queue counts queues/mail", "$ quorate queue retry queues/mail --all");
+    .examples("$ quorate queue counts", "$ quorate queue retry queues/mail --all");
   const subcommand = (name: string, description: string) =>
     command.subcommand(name, description).argument("<name>", NAME);
 
-  subcommand("counts", "count the jobs of each state, and the workers")
-    .examples("$ quorate queue counts queues/mail")
-    .run((globals, name: string) =>
-      withQueue(globals, name, async (queue, call) => {
-        const counts = await queue.counts(call);
-        const lines = Object.entries(counts).map(([state, count]) => `${state}: ${count}`);
-        printLine(globals, counts, lines.join("\n"));
-      }),
-    );
+  command
+    .subcommand("counts", "count the jobs of each state, and the workers")
+    .argument("[name]", `${NAME}. Default: each queue that has jobs or workers`)
+    .examples("$ quorate queue counts", "$ quorate queue counts queues/mail")
+    .run((globals, name: string | undefined) => (name === undefined ? countAll(globals) : countOne(globals, name)));
 
   subcommand("list", "list the jobs, one state after the other")
     .addOption(new Option("--state <state>", "only the jobs in this state").choices(STATES))
@@ -120,6 +117,31 @@ export function registerQueue(program: QuorateCommand): void {
         printLine(globals, { name: schedule, removed: true }, `removed ${jsonText(schedule)}`);
       }),
     );
+}
+
+const countTexts = (counts: QueueCounts): readonly string[] =>
+  Object.entries(counts).map(([state, count]) => `${state}: ${count}`);
+
+function countOne(globals: Globals, name: string): Promise<void> {
+  return withQueue(globals, name, async (queue, call) => {
+    const counts = await queue.counts(call);
+    printLine(globals, counts, countTexts(counts).join("\n"));
+  });
+}
+
+async function countAll(globals: Globals): Promise<void> {
+  const { countQueue, findQueues } = await import("../../concurrency/queue/inspect/queues.ts");
+  const warn = (text: string): void => void process.stderr.write(`warning: ${text}\n`);
+  await withClient(globals, async (client, call) => {
+    const { names, isComplete } = await findQueues(client, globals.user?.name, call);
+    for (const bytes of names) {
+      const [name, counts] = [decodeUtf8(bytes), await countQueue(client, bytes, call)];
+      if (counts === undefined) continue;
+      printLine(globals, { name, ...counts }, `${jsonText(name)}  ${countTexts(counts).join(", ")}`);
+      if (counts.workers === 0) warn(`the queue ${jsonText(name)} has jobs, but no worker`);
+    }
+    if (!isComplete) warn("not all keys could be searched, so queues may be missing. Pass the name of such a queue");
+  });
 }
 
 function list(globals: Globals, name: string, { state, group, limit = Infinity }: ListOptions): Promise<void> {

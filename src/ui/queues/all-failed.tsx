@@ -1,13 +1,12 @@
-/** Retries or removes all failed jobs of a queue. */
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { inParallel, PARALLEL } from "../../concurrency/queue/in-parallel.ts";
-import type { FailedJob } from "../../concurrency/queue/job.ts";
-import type { Queue } from "../../concurrency/queue/queue.ts";
+/** Retries or removes all failed jobs of a queue, or of one of its groups. */
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { type Action, changeFailed, countFailed } from "../../concurrency/queue/inspect/changes.ts";
 import { longWrite } from "../long-writes.ts";
 import { Question } from "../question.tsx";
+import type { Progress } from "../queue-memory.ts";
 import { ErrorBanner, ReadOnlyNote, useSession, useUnmounted } from "../session.tsx";
-import { fromAddress, keyName, pluralize } from "../text.ts";
-import { keysOf, queueAt } from "./read.ts";
+import { formatCount, fromAddress, keyName, pluralize } from "../text.ts";
+import { hostAt, keysOf, nameText } from "./read.ts";
 
 const ACTIONS = {
   retry: {
@@ -15,7 +14,7 @@ const ACTIONS = {
     noun: "retry",
     done: "retried",
     effect: "Each job runs again, with all its attempts.",
-    whySkipped: "gone, or another job in the queue has the same id",
+    whySkipped: "gone, or its id was added again",
   },
   remove: {
     verb: "Remove",
@@ -26,94 +25,100 @@ const ACTIONS = {
   },
 } as const;
 
-interface BulkAction {
-  readonly action: keyof typeof ACTIONS;
+/** The failed jobs at the time of a question. The user has not agreed to any job that fails after this revision. */
+interface Asked {
+  readonly action: Action;
+  readonly group: string | undefined;
   readonly count: number;
+  readonly revision: number;
 }
 
-/** The failed jobs at the time of a question. The user has not agreed to any job that fails later. */
-interface Snapshot {
-  readonly first: FailedJob;
-  readonly rest: AsyncIterable<FailedJob>;
-}
-
-interface Progress extends BulkAction {
-  readonly done: number;
-  readonly skipped: number;
-  readonly isRunning: boolean;
-  readonly error?: Error;
-}
-
-async function questionOf(queue: Queue, action: BulkAction["action"]): Promise<(BulkAction & Snapshot) | undefined> {
-  const { failed: count } = await queue.counts();
-  const rest = queue.failed();
-  // The first read fixes the revision of the whole loop.
-  const { value: first } = await rest.next();
-  return first && count > 0 ? { action, count, first, rest } : undefined;
-}
-
-/** Takes at most `count` jobs, because more may have failed between the count and the snapshot. */
-async function applyToAll({ action, count, first, rest }: BulkAction & Snapshot, applied: (isDone: boolean) => void) {
-  const apply = (jobs: readonly FailedJob[]) => inParallel(jobs, async (job) => applied(await job[action]()));
-  const batch = [first];
-  let left = count;
-  for await (const job of rest) {
-    if (--left === 0) break;
-    if (batch.push(job) === PARALLEL) await apply(batch.splice(0));
-  }
-  await apply(batch);
+/** The progress of this queue. It stays until the user has seen its end, and has left the queue. */
+function useProgress(address: string): readonly [Progress | undefined, (progress: Progress) => void] {
+  const { queueMemory } = useSession();
+  const { progress, events } = queueMemory;
+  const [shown, show] = useState(progress.get(address));
+  useLayoutEffect(() => {
+    const update = (): void => show(progress.get(address));
+    events.addEventListener("progress", update);
+    return () => {
+      events.removeEventListener("progress", update);
+      if (progress.get(address)?.isRunning === false) progress.delete(address);
+    };
+  }, [queueMemory]);
+  const set = (now: Progress): void => {
+    progress.set(address, now);
+    events.dispatchEvent(new Event("progress"));
+  };
+  return [shown, set];
 }
 
 interface AllFailedProps {
   readonly address: string;
-  readonly count: number;
+  readonly group: string | undefined;
+  /** Whether the page lists failed jobs. Otherwise this shows only its progress. */
+  readonly isOffered: boolean;
   readonly changed: () => void;
 }
 
-export function AllFailed({ address, count, changed }: AllFailedProps) {
+export function AllFailed({ address, group, isOffered, changed }: AllFailedProps) {
   const { client, mayWrite } = useSession();
   const closed = useUnmounted();
-  const [asked, setAsked] = useState<BulkAction & Snapshot>();
+  const [asked, setAsked] = useState<Asked>();
   const [askError, setAskError] = useState<Error>();
-  const [progress, setProgress] = useState<Progress>();
+  const [progress, setProgress] = useProgress(address);
   const cancel = useRef<HTMLButtonElement>(null);
   // Focus a harmless button, so that pressing Enter twice changes nothing.
   useLayoutEffect(() => cancel.current?.focus(), [asked]);
-  // A snapshot uses the client that has read it.
-  useLayoutEffect(() => setAsked(undefined), [client]);
-  const ask = async (action: BulkAction["action"]): Promise<void> => {
+  // A new client may be connected to another cluster, which has other revisions.
+  useLayoutEffect(() => {
+    setAsked(undefined);
     setAskError(undefined);
-    await questionOf(queueAt(client, address), action).then(setAsked, setAskError);
+  }, [client, group, isOffered]);
+  useEffect(() => {
+    if (progress?.isRunning === false) changed();
+  }, [progress]);
+  const ask = async (action: Action): Promise<void> => {
+    setAskError(undefined);
+    await countFailed(hostAt(client, address), group, { signal: closed }).then(
+      (counted) => setAsked(counted.count > 0 ? { action, group, ...counted } : undefined),
+      setAskError,
+    );
     // The list must not be older than the question.
     changed();
   };
-  const confirm = async (question: BulkAction & Snapshot): Promise<void> => {
-    const now = { ...question, done: 0, skipped: 0, isRunning: true };
-    const applied = (isDone: boolean): void => {
-      now[isDone ? "done" : "skipped"] += 1;
-      setProgress({ ...now });
-    };
+  const confirm = async ({ action, group, count, revision }: Asked): Promise<void> => {
+    const now = { action, count, done: 0, isRunning: true };
+    const change = () =>
+      changeFailed(hostAt(client, address), action, {
+        call: {},
+        revision,
+        isWanted: (job) => group === undefined || job.group === group,
+        onResult(_, isDone) {
+          now.done += Number(isDone);
+          setProgress({ ...now });
+        },
+      });
     setAsked(undefined);
     setProgress({ ...now });
-    const what = `The ${ACTIONS[question.action].noun} of the failed jobs of ${keyName(fromAddress(address))}`;
+    const what = `The ${ACTIONS[action].noun} of the failed jobs of ${keyName(fromAddress(address))}`;
     try {
-      await longWrite(() => applyToAll(question, applied), { what, closed });
+      await longWrite(change, { what, closed });
       setProgress({ ...now, isRunning: false });
     } catch (error) {
       setProgress({ ...now, isRunning: false, error: error as Error });
     }
-    changed();
   };
   const keys = keysOf(address);
-  const mayChange = mayWrite(keys.name, keys.rangeEnd) && progress?.isRunning !== true;
+  const mayChange = isOffered && mayWrite(keys.name, keys.rangeEnd) && progress?.isRunning !== true;
   return (
     <>
-      {count > 0 && <ReadOnlyNote {...keys} />}
-      {mayChange && count > 0 && asked === undefined && (
+      {isOffered && <ReadOnlyNote {...keys} />}
+      {mayChange && asked === undefined && (
         <div class="bar">
           {(["retry", "remove"] as const).map((action) => (
             <button key={action} type="button" onClick={() => ask(action)}>
-              {ACTIONS[action].verb} all
+              {ACTIONS[action].verb} all{group !== undefined && " of this group"}
             </button>
           ))}
         </div>
@@ -126,6 +131,7 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
           </button>
           <button type="button" class={asked.action === "remove" ? "danger" : "primary"} onClick={() => confirm(asked)}>
             {ACTIONS[asked.action].verb} {pluralize(asked.count, "job")}
+            {asked.group !== undefined && ` of ${nameText(asked.group)}`}
           </button>
         </Question>
       )}
@@ -137,9 +143,10 @@ export function AllFailed({ address, count, changed }: AllFailedProps) {
   );
 }
 
-function progressText({ action, done, skipped, isRunning, error }: Progress): string {
-  const text = `${pluralize(done, "job")} ${ACTIONS[action].done}`;
-  if (isRunning) return `${text} …`;
-  const skips = skipped === 0 ? "" : ` ${pluralize(skipped, "job")} skipped: ${ACTIONS[action].whySkipped}.`;
-  return `${error === undefined ? "" : "Stopped. At least "}${text}.${skips}`;
+function progressText({ action, count, done, isRunning, error }: Progress): string {
+  const { done: verb, whySkipped } = ACTIONS[action];
+  if (isRunning) return `${formatCount(done)} of ${pluralize(count, "failed job")} ${verb} …`;
+  const text = `${pluralize(done, "job")} ${verb}.`;
+  if (error !== undefined) return `Stopped. At least ${text}`;
+  return done === count ? text : `${text} ${pluralize(count - done, "job")} skipped: ${whySkipped}.`;
 }

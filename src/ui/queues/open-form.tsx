@@ -1,7 +1,13 @@
 import { useState } from "preact/hooks";
 
+interface OpenFormProps {
+  readonly label: string;
+  readonly verb?: string;
+  readonly linkOf: (text: string) => string;
+}
+
 /** A field for a name or an id, which leads to its page. */
-export function OpenForm({ label, linkOf }: { readonly label: string; readonly linkOf: (text: string) => string }) {
+export function OpenForm({ label, verb = "Open", linkOf }: OpenFormProps) {
   const [text, setText] = useState("");
   const open = (event: Event): void => {
     event.preventDefault();
@@ -19,7 +25,7 @@ export function OpenForm({ label, linkOf }: { readonly label: string; readonly l
         value={text}
         onInput={({ currentTarget }) => setText(currentTarget.value)}
       />
-      <button type="submit">Open</button>
+      <button type="submit">{verb}</button>
     </form>
   );
 }

@@ -1,27 +1,25 @@
 /** Leads from a folder in Keys to the job queue that it belongs to. */
+import { equalBytes } from "../../base/bytes.ts";
 import type { Client } from "../../client/client.ts";
+import { possibleFoldersOf, QueueFormat } from "../../concurrency/queue/format.ts";
 import { useQuery } from "../session.tsx";
 import { fromAddress, keyName, toAddress } from "../text.ts";
 
-/** Each job and each worker has a key in one of these folders. */
-const INDEX_FOLDERS = ["ready", "delayed", "inbox", "held", "next", "running", "failed", "workers"];
-const FOLDERS = [...INDEX_FOLDERS, "at", "data", "heads", "tails"];
+/** More than a queue has. */
+const MAX_FOLDERS = 30;
 
-async function isQueue(client: Client, address: string, signal: AbortSignal): Promise<boolean> {
-  const options = { limit: FOLDERS.length + 1, serializable: true, signal };
-  const { entries } = await client.children(fromAddress(`${address}/`), options);
-  const names = entries.map(({ key, isFolder }) => (isFolder ? toAddress(key).split("/").at(-2)! : ""));
-  return names.every((name) => FOLDERS.includes(name)) && names.some((name) => INDEX_FOLDERS.includes(name));
+/** Whether all that is directly below the name are folders of a queue, and one of them can hold jobs or workers. */
+async function isQueue(client: Client, name: Uint8Array, signal: AbortSignal): Promise<boolean> {
+  const options = { limit: MAX_FOLDERS, serializable: true, signal };
+  const { entries } = await client.children(new QueueFormat(name).key(""), options);
+  const folders = entries.map(({ key }) => possibleFoldersOf(key).find(({ queue }) => equalBytes(queue, name)));
+  return folders.every((folder) => folder !== undefined) && folders.some(({ isIndex }) => isIndex);
 }
 
 /** The address of the queue that is this folder, or contains it. */
 async function queueOf(client: Client, folder: Uint8Array, signal: AbortSignal): Promise<string | undefined> {
-  const parts = toAddress(folder).split("/");
-  const inner = parts.findLastIndex((part) => FOLDERS.includes(part));
-  for (const end of inner > 0 ? [-1, inner] : [-1]) {
-    const address = parts.slice(0, end).join("/");
-    if (address !== "" && (await isQueue(client, address, signal))) return address;
-  }
+  for (const name of [folder.subarray(0, -1), possibleFoldersOf(folder).at(-1)?.queue])
+    if (name !== undefined && name.length > 0 && (await isQueue(client, name, signal))) return toAddress(name);
   return undefined;
 }
 

@@ -1,37 +1,49 @@
 /** The page of one queue: its counts and workers, and below them the jobs of a state, or one job. */
 import { useEffect, useRef, useState } from "preact/hooks";
-import { integerOf, linkTo, useQueryParam } from "../location.ts";
+import { countsOf, STATES, totalOf } from "../../concurrency/queue/inspect/list.ts";
+import { storedSchedules } from "../../concurrency/queue/inspect/schedules.ts";
+import { integerOf, useQueryParam } from "../location.ts";
 import { ErrorBanner, useFocus, useQuery, useSession } from "../session.tsx";
-import { formatCount, fromAddress, keyName, truncate } from "../text.ts";
+import { dateAndTime, formatCount, fromAddress, keyName, truncate } from "../text.ts";
 import { AllFailed } from "./all-failed.tsx";
+import { Groups } from "./groups.tsx";
 import { JobPanel } from "./job.tsx";
 import { JobList } from "./job-list.tsx";
 import { OpenForm } from "./open-form.tsx";
-import { isUnused, REFRESH_MS, readSummary, readWorkers, STATES } from "./read.ts";
-import { MEANINGS, Summary } from "./summary.tsx";
+import { hostAt, linkToJob, linkToList, nameText, REFRESH_MS, readSummary, readWorkers } from "./read.ts";
+import { meaningOf, Summary } from "./summary.tsx";
+
+const MAX_SCHEDULES = 10;
 
 export function QueuePage({ address }: { readonly address: string }) {
-  const { knownQueues, isStale } = useSession();
-  const [[chosen, setChosen], [after], [id], [failed]] = [
-    useQueryParam("state"),
+  const { queueMemory, isStale } = useSession();
+  const [chosen, setChosen] = useQueryParam("state");
+  const [after, group, id, failed] = [
     useQueryParam("after"),
+    useQueryParam("group"),
     useQueryParam("job"),
     useQueryParam("failed"),
-  ];
+  ].map(([value]) => value || undefined);
   /** Counts the changes that were made here. The page shows each at once. */
   const [changes, setChanges] = useState(0);
   const changed = (): void => setChanges((count) => count + 1);
+  const [moves, setMoves] = useState(0);
   const { response, error } = useQuery(
     async (client, signal) => {
-      const [summary, workers] = await Promise.all([
-        readSummary(client, address, signal),
-        readWorkers(client, address, signal),
+      const host = hostAt(client, address);
+      const [summary, workers, schedules] = await Promise.all([
+        // The counts get no signal, because older releases of etcd cannot cancel a transaction that only reads.
+        countsOf(host, {}).then((counts) => readSummary(client, address, counts, signal)),
+        readWorkers(host, signal),
+        storedSchedules(host, { signal }),
       ]);
-      if (!isUnused(summary)) knownQueues.add(address);
-      return { summary, workers };
+      const isUnused = totalOf(summary.counts) + summary.counts.workers === 0;
+      if (!isUnused) queueMemory.opened.add(address);
+      return { summary, workers, schedules, isUnused };
     },
     REFRESH_MS,
     changes,
+    moves,
     // The counts must not be older than the list below them.
     chosen,
     id,
@@ -40,9 +52,10 @@ export function QueuePage({ address }: { readonly address: string }) {
   const state = STATES.find((each) => each === chosen);
   // The state goes into the URL, so that the list does not switch when the counts change.
   useEffect(() => {
-    if (counts === undefined || state !== undefined || id !== "") return;
+    if (counts === undefined || state !== undefined || id !== undefined) return;
     setChosen(counts.failed > 0 ? "failed" : (STATES.find((each) => counts[each] > 0) ?? "ready"));
   }, [counts, state, id]);
+  const listed = id === undefined ? state : undefined;
   const container = useRef<HTMLDivElement>(null);
   useFocus(container, "[tabindex='-1']");
   const name = keyName(fromAddress(address));
@@ -52,14 +65,14 @@ export function QueuePage({ address }: { readonly address: string }) {
       <section class="card panel" aria-label={name}>
         <div class="bar">
           <h2 class="path key">{name}</h2>
-          <OpenForm label="Id of a job" linkOf={(job) => linkTo(`queues/${address}`, { job })} />
+          <OpenForm label="Id of a job" linkOf={(id) => linkToJob(address, { id })} />
         </div>
         {response === undefined ? (
           error === undefined && <p class="muted">Loading …</p>
         ) : (
           <>
-            <Summary summary={response.summary} shown={id === "" ? state : undefined} />
-            {isUnused(response.summary) && (
+            <Summary summary={response.summary} shown={listed} group={group} />
+            {response.isUnused && (
               <p class="muted">
                 No job and no worker has this queue's name. The name includes the prefix of its namespace, and does not
                 end in a slash.
@@ -72,29 +85,66 @@ export function QueuePage({ address }: { readonly address: string }) {
                   ` and ${formatCount(counts!.workers - response.workers.length)} more`}
               </p>
             )}
+            {response.schedules.slice(0, MAX_SCHEDULES).map(({ name, cron, lastTickAt }) => (
+              <p key={name} class="muted small workers">
+                Schedule <span class="key">{nameText(name)}</span> (<span class="key">{nameText(cron)}</span>):{" "}
+                {lastTickAt === undefined ? "no tick yet" : `last tick at ${dateAndTime(lastTickAt)}`}
+              </p>
+            ))}
+            {response.schedules.length > MAX_SCHEDULES && (
+              <p class="muted small workers">
+                <code>quorate queue schedules</code> lists all {formatCount(response.schedules.length)} schedules.
+              </p>
+            )}
           </>
         )}
       </section>
-      {counts === undefined ? null : id !== "" ? (
+      {response !== undefined && listed !== undefined && group === undefined && <Groups summary={response.summary} />}
+      {counts !== undefined && listed !== undefined && (
+        <div class="section-header filtered">
+          <h2 tabIndex={-1}>
+            {`${listed[0]!.toUpperCase()}${listed.slice(1)} jobs`}
+            {group !== undefined && ` of the group ${nameText(group)}`}
+          </h2>{" "}
+          <span class="muted">{meaningOf(listed, counts)}</span>
+          {group === undefined ? (
+            <OpenForm
+              label="Name of a group"
+              verb="Filter"
+              linkOf={(group) => linkToList(address, { state: listed, group })}
+            />
+          ) : (
+            <a href={linkToList(address, { state: listed })}>Show all groups</a>
+          )}
+        </div>
+      )}
+      <AllFailed
+        address={address}
+        group={group}
+        isOffered={listed === "failed" && (counts?.failed ?? 0) > 0}
+        changed={changed}
+      />
+      {counts === undefined ? null : id !== undefined ? (
         <JobPanel
           key={`${failed} ${id}`}
           address={address}
           id={id}
-          failedAt={integerOf(failed)}
-          hasFailedJobs={counts.failed > 0}
+          failedAt={integerOf(failed ?? "")}
+          counts={counts}
           changes={changes}
           changed={changed}
+          moved={() => setMoves((count) => count + 1)}
         />
       ) : (
-        state !== undefined && (
-          <>
-            <div class="section-header">
-              <h2 tabIndex={-1}>{`${state[0]!.toUpperCase()}${state.slice(1)} jobs`}</h2>{" "}
-              <span class="muted">{MEANINGS[state]}</span>
-            </div>
-            {state === "failed" && <AllFailed address={address} count={counts.failed} changed={changed} />}
-            <JobList key={`${state} ${after}`} address={address} state={state} after={after} changes={changes} />
-          </>
+        listed !== undefined && (
+          <JobList
+            key={`${listed} ${group} ${after}`}
+            address={address}
+            state={listed}
+            group={group}
+            after={after}
+            changes={changes}
+          />
         )
       )}
     </div>

@@ -76,7 +76,7 @@ describeEachStore((begin) => {
     expect(await page.locator("main").textContent()).not.toMatch(/550|"to"/);
     await page.keyboard.press("h");
     await pressByKeyboard(button(page, "Retry"));
-    await page.getByText("Retried: the job is back in the queue.").waitFor();
+    await page.getByText("Retried: the job has finished").waitFor();
     expect(await ran.promise).toEqual({ to: "ada", password: "hunter2" });
     await link(page, "1 failed").waitFor();
   });

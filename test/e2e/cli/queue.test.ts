@@ -5,6 +5,7 @@ import { silent } from "../../../src/platform/log.ts";
 import { quorate } from "../../support/cli.ts";
 import { openNode } from "../../support/node.ts";
 import { addOld } from "../../support/queues.ts";
+import { enableUsers, PASSWORD } from "../../support/users.ts";
 
 const NONE = { ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: 0 };
 
@@ -165,4 +166,29 @@ test("doctor says how to make room in a store that groups have filled, and that 
   expect(await run("clear", "--state", "delayed")).toMatchObject({ code: 0, stdout: "removed: 1\n" });
   expect((await client.get("queues/", { prefix: true, keysOnly: true })).kvs).toEqual([]);
   await expect.poll(() => queue.add(0), { timeout: 60_000 }).toMatchObject({ added: true });
+});
+
+test("counts without a name lists each queue that the user may read, and warns of those without a worker", async () => {
+  const { client, queue, cli, failNext } = await setUp();
+  await queue.add(1);
+  await failNext(1, new Error("no address"));
+  await new Queue(client, "other").add(1, { priority: "low" });
+  const stop = new AbortController();
+  const working = new Queue(client, "idle").work(() => {}, { signal: stop.signal });
+  await expect.poll(() => new Queue(client, "idle").counts()).toMatchObject({ workers: 1 });
+  expect(await cli("queue", "counts")).toMatchObject({
+    code: 0,
+    stdout:
+      '"other"  ready: 1, delayed: 0, held: 0, running: 0, failed: 0, workers: 0\n' +
+      '"queues/mail"  ready: 0, delayed: 0, held: 0, running: 0, failed: 1, workers: 0\n' +
+      '"idle"  ready: 0, delayed: 0, held: 0, running: 0, failed: 0, workers: 1\n',
+    stderr:
+      'warning: the queue "other" has jobs, but no worker\nwarning: the queue "queues/mail" has jobs, but no worker\n',
+  });
+
+  stop.abort();
+  await working;
+  await enableUsers(client, { ann: "queues/" });
+  const { stdout } = await cli("queue", "counts", "-w", "json", "--user", `ann:${PASSWORD}`);
+  expect(linesOf(stdout)).toEqual([{ ...NONE, name: "queues/mail", failed: 1 }]);
 });

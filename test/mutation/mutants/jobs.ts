@@ -28,6 +28,12 @@ const underFaults = (id: string, what: string, ...edits: Edit[]): Mutant =>
   foundIn("test/robustness/simulation/jobs.test.ts")(id, what, edits, "each job commits once");
 
 export const JOBS_MUTANTS: readonly Mutant[] = [
+  foundIn("test/unit/concurrency/find-queues.test.ts")(
+    "search-never-returns",
+    "the search for queues does not come back to a skipped branch",
+    { in: "Search.#scan", find: "inTurns(branches)", replace: "inTurns([])" },
+    "comes back to each range",
+  ),
   counter(
     "unshared",
     "each call has its own batch",

@@ -184,6 +184,21 @@ export async function changeFailed(
   }
 }
 
+/** Counts the failed jobs, or those of a group. With this `revision`, `changeFailed` takes no others. */
+export async function countFailed(
+  host: QueueHost,
+  group: string | undefined,
+  call: RequestOptions,
+): Promise<{ readonly count: number; readonly revision: number }> {
+  const span = wholeFolder(host, "failed");
+  const { count, revision } = await host.client.get(span.key, { rangeEnd: span.rangeEnd, countOnly: true, ...call });
+  if (group === undefined) return { count, revision };
+  let inGroup = 0;
+  for await (const jobs of scan(host, [span], call, revision))
+    inGroup += jobs.filter((job) => job.group === group).length;
+  return { count: inGroup, revision };
+}
+
 /** Removes the jobs that failed more than `keepMs` ago. */
 export async function removeOldFailures(host: QueueHost, keepMs: number, call: RequestOptions): Promise<void> {
   const old = { ...wholeFolder(host, "failed"), rangeEnd: host.format.failedKey(wallNowOf(host) - keepMs) };

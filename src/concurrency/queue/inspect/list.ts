@@ -94,6 +94,9 @@ export async function countsOf(host: QueueHost, call: RequestOptions): Promise<Q
   return counts;
 }
 
+/** The jobs of all states. */
+export const totalOf = (counts: QueueCounts): number => STATES.reduce((sum, state) => sum + counts[state], 0);
+
 /** For how many milliseconds the oldest ready job of each priority has been due. */
 export async function readyAgesOf(host: QueueHost, call: RequestOptions): Promise<Record<Priority, number>> {
   const [{ client, format }, now] = [host, wallNowOf(host)];
@@ -112,7 +115,6 @@ export async function oldestHeads(
   limit: number,
   call: RequestOptions,
 ): Promise<readonly Place[]> {
-  return (await client.get(format.folder("heads"), { prefix: true, sort: { by: "mod" }, limit, ...call })).kvs.map(
-    placeOf,
-  );
+  const { kvs } = await client.get(format.folder("heads"), { prefix: true, sort: { by: "mod" }, limit, ...call });
+  return kvs.map((kv) => ({ ...placeOf(kv), group: format.groupOfHead(kv) }));
 }

@@ -9,7 +9,7 @@ import type { GetJobOptions, JobState, StoredJob } from "../job.ts";
 import { type Action, change } from "./changes.ts";
 import { findFailed, locate, shownOf } from "./find.ts";
 import { list, type Selection } from "./list.ts";
-import { type Found, stateOf } from "./spans.ts";
+import { type Found, foundOf, stateOf } from "./spans.ts";
 
 function storedJobOf(host: QueueHost, job: Found, state: JobState = stateOf(host, job)): StoredJob {
   const { id, group, priority, error, attempts, time } = job;
@@ -43,6 +43,18 @@ export async function storedJob(
   const call = { signal, timeoutMs };
   const job =
     shownOf(host, await locate(host, id, call)) ?? (scanFailed ? await findFailed(host, id, call) : undefined);
+  return job && storedJobOf(host, job);
+}
+
+/** Several failed jobs may have one id. This reads the one that has failed at this time. */
+export async function storedFailure(
+  host: QueueHost,
+  id: string,
+  failedAt: number,
+  call: RequestOptions,
+): Promise<StoredJob | undefined> {
+  const { kvs, revision } = await host.client.get(host.format.failedKey(failedAt, id), call);
+  const job = kvs[0] && foundOf(host, { folder: "failed" }, kvs[0], revision);
   return job && storedJobOf(host, job);
 }
 
