@@ -89,6 +89,19 @@ test("a changed expression makes up for nothing, and beside the old one a shared
   expect(ticks).toEqual([2, 3, 4, 6].map((second) => `03T00:00:0${second}`));
 });
 
+test("a new expression makes up for an outage, although the old release has added the last tick", async () => {
+  const { replica, runFor, ticks, run } = await openSchedules();
+  const old = await replica("01T11:59:58", "0 * * * *", { everyTick: true });
+  await runFor(200);
+  const next = await replica("01T11:59:58.200", NIGHTLY, { everyTick: true });
+  await runFor(5_000)
+    .then(old.stop)
+    .then(() => runFor(120_000))
+    .then(next.stop);
+  expect(ticks.splice(0)).toEqual(["01T12:00:00"]);
+  expect(await run("02T04:00", [NIGHTLY], { everyTick: true })).toEqual(["02T03:00:00"]);
+});
+
 test("the ticks during a slow run share one run after it", async () => {
   const { replica, runFor, ticks, counts } = await openSchedules();
   const { web } = await replica("01T00:00:00.500", "* * * * * *", { fn: () => web.sleep(3_400) });

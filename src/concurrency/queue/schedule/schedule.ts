@@ -101,7 +101,6 @@ class Ticker {
   readonly #overdue: Overdue;
   /** This process has dealt with all ticks up to this time. */
   #doneAt: number;
-  #hasStarted = false;
 
   constructor(host: QueueHost, options: TickerOptions, startedAt: number) {
     this.#host = host;
@@ -127,11 +126,18 @@ class Ticker {
           await context.retry((call) => overdue.check(everyTick ? name : undefined, call)).catch(ignoreCompaction);
           // The clock was set back.
           if (wallNowOf(this.#host) < this.#doneAt) tick = next((this.#doneAt = wallNowOf(this.#host)));
-        } while (wallNowOf(this.#host) < tick);
+        } while (wallNowOf(this.#host) < tick && !(await context.retry((call) => this.#isReplaced(call))));
       }
     } catch (error) {
       if (context.ended === undefined || !StoreError.is(error)) throw error;
     }
+  }
+
+  /** Another release may store its expression during a deploy. Only the stored one makes up for an outage. */
+  async #isReplaced(call: RequestOptions): Promise<boolean> {
+    const [{ client, format }, { name, cron }] = [this.#host, this.#options];
+    const [kv] = (await client.get(format.scheduleKey(name), call)).kvs;
+    return ((kv && scheduleOf(kv))?.cron ?? cron) !== cron;
   }
 
   /** Safe to repeat after any error, because each write depends on the key as it was read. */
@@ -158,9 +164,7 @@ class Ticker {
         await write(tick, tick, add.txn);
         continue;
       }
-      // While two releases run, each would otherwise keep replacing the other's expression.
-      const isNew = stored === undefined || (!isOwn && !this.#hasStarted);
-      if (isNew && !(await write(last, since))) continue;
+      if (!isOwn && !(await write(last, since))) continue;
       if (last > 0) this.#overdue.noteAdded(idOf(last));
       if (last <= now + SKEW_MS_MAX) return this.#noteDone(now, undefined);
       const advice = "If a wrong clock has done that, remove the schedule with `quorate queue unschedule`";
@@ -175,7 +179,6 @@ class Ticker {
     overdue.firstNotAdded =
       notAdded === undefined ? this.#options.next(now) : Math.min(overdue.firstNotAdded, notAdded);
     this.#doneAt = now;
-    this.#hasStarted = true;
   }
 
   async #ticksOf(from: number, to: number, count: number): Promise<readonly number[]> {
