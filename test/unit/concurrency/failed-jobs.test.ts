@@ -1,6 +1,7 @@
 /** `onFailed` and `keepFailedMs` of a worker. On virtual time. */
 import { describe, expect, test } from "vitest";
 import { waitingValue } from "../../../src/concurrency/queue/format.ts";
+import { changeFailed } from "../../../src/concurrency/queue/inspect/changes.ts";
 import { type FailingJob, type Job, JobError, op, StoreError } from "../../../src/index.ts";
 import { commitOps, NONE, openQueues, upTo, writes } from "../../support/queues.ts";
 
@@ -87,4 +88,20 @@ test("keepFailedMs removes the old failures, and no later job with their ids", a
   await runFor(7_000);
   expect([await failed(), await stage.settle(queue.get("0"))]).toMatchObject([[{ id: "young" }], { state: "delayed" }]);
   expect(await keys("q/at/")).toEqual(["q/at/0", "q/at/young"]);
+});
+
+test("the retries of a group keep their order, although the clocks of the workers differ", async () => {
+  const { stage, queue, start, runFor } = await openQueues();
+  const [ahead, other, got] = [await start(), await start(), [] as unknown[]];
+  let isBroken = true;
+  stage.cluster.setClock(ahead.name, 1, 200);
+  for (const web of [ahead, other])
+    web.work(({ data }) => (isBroken ? Promise.reject(new JobError("no", { retry: false })) : got.push(data)));
+  await runFor(500);
+  await stage.settle(queue.addMany(upTo(8).map((data) => ({ data, group: "g" }))));
+  await runFor(3_000);
+  isBroken = false;
+  await stage.settle(changeFailed(queue.host, "retry", { call: {}, onResult() {} }));
+  await runFor(3_000);
+  expect(got).toEqual(upTo(8));
 });

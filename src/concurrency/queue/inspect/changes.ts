@@ -169,12 +169,10 @@ export async function changeFailed(
         if (jobs.length === 0) continue;
         // A retried job may fail again meanwhile.
         const last = (revision ??= jobs[0]!.readAt);
-        await changeAll(
-          host,
-          action,
-          jobs.filter((job) => job.modRevision <= last && isWanted(job)),
-          changes,
-        );
+        const wanted = jobs.filter((job) => job.modRevision <= last && isWanted(job));
+        // The keys have the times of several clocks, so only the revisions keep the order of a group.
+        wanted.sort((a, b) => a.modRevision - b.modRevision);
+        await changeAll(host, action, wanted, changes);
         key = following(jobs.at(-1)!.key);
       }
       return;
