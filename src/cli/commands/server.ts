@@ -51,7 +51,10 @@ function autopilotOf(command: Command): AutopilotOptions | undefined {
   if (options.autopilot !== true) {
     const [name, flag] = Object.entries(AUTOPILOT_FLAGS).find(([name]) => options[name] !== undefined) ?? [];
     if (name === undefined) return undefined;
-    return fail("badArguments", `${variableOf(command, name) ?? `--${flag}`} needs --autopilot`);
+    const variable = variableOf(command, name);
+    if (variable === undefined) return fail("badArguments", `--${flag} needs --autopilot`);
+    const advice = `For a second server in a replica's container, hide the replica's variables instead, with env -i PATH="$PATH"`;
+    return fail("badArguments", `${variable} needs --autopilot. ${advice}`);
   }
   const { voters, standbys, zone, discovery, swapAfter } = options as AutopilotOptions & {
     readonly swapAfter?: number;
