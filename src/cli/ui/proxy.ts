@@ -81,8 +81,14 @@ async function listen(options: UiProxyOptions, isAllowedPath: (path: string) => 
   const onRequest = (exchange: HttpExchange): void => void respond(exchange);
   if (isEtcd) {
     const host = await EtcdUiBackend.open({ endpoints, tls, dialTimeoutMs, login });
-    const options = { network, url, allowedOrigins: [], maxFrameBytes: MAX_FRAME_BYTES, page: uiEndpoint, onRequest };
-    const listener = new ClientListener(host, options);
+    const listener = new ClientListener(host, {
+      network,
+      url,
+      allowedOrigins: [],
+      maxFrameBytes: MAX_FRAME_BYTES,
+      uiEndpoint,
+      onRequest,
+    });
     const close = async (): Promise<void> => {
       await listener.close();
       host.close();
