@@ -73,6 +73,7 @@ export class WarningThrottle {
   }
 }
 
+/** The count ends the first line, because a stack may follow. */
 export function withOmitted(message: string, omitted: number): string {
-  return omitted === 0 ? message : `${message} (and ${omitted} more of this kind)`;
+  return omitted === 0 ? message : message.replace(/$/m, ` (and ${omitted} more of this kind)`);
 }

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { withLog } from "../../../src/client/events.ts";
-import { WarningThrottle } from "../../../src/client/warnings.ts";
+import { WarningThrottle, withOmitted } from "../../../src/client/warnings.ts";
 import { ConfigWatcher } from "../../../src/concurrency/config-watcher.ts";
 import { withLock } from "../../../src/concurrency/locks/lock.ts";
 import { silent } from "../../../src/platform/log.ts";
@@ -87,4 +87,8 @@ test("the calls that close() cancels do not flood the log", async () => {
     "quorate: slow request",
     "quorate: slow request (and 98 more of this kind)",
   ]);
+});
+
+test("the count of omitted warnings comes before a stack", () => {
+  expect(withOmitted("failed\n    at run", 2)).toBe("failed (and 2 more of this kind)\n    at run");
 });
