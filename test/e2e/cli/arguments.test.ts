@@ -45,6 +45,8 @@ test("has exactly these commands", () => {
       "queue retry",
       "queue remove",
       "queue clear",
+      "queue schedules",
+      "queue unschedule",
     ],
     ...["member list", "member add", "member replace", "member remove", "member promote", "member update"],
     ...["move-leader", "endpoint status", "endpoint hashkv", "endpoint health", "doctor", "top", "ui"],
@@ -103,6 +105,7 @@ test("the test below covers every command that changes a cluster and prints the 
     ],
     // These print no response of a member. queue.test.ts has their formats.
     ...["queue counts", "queue list", "queue failed", "queue get", "queue retry", "queue remove", "queue clear"],
+    ...["queue schedules", "queue unschedule"],
     // A promotion needs a second running member. It prints its response as `member update` does.
     ...["member list", "member promote", "move-leader", "endpoint status", "endpoint hashkv", "endpoint health"],
     ...["doctor", "top", "ui", "snapshot save", "snapshot list", "snapshot status", "snapshot restore"],
