@@ -50,7 +50,10 @@ export const forNode = (commit) => ({
     codeSplitting: {
       groups: [
         // What every command needs.
-        { name: "base", test: /src.(base.|(cli.exit|client.addresses|platform.(log|node.(clock|files)))\.ts)/ },
+        {
+          name: "base",
+          test: /src.(base.|(cli.exit|client.addresses|embed.environment|platform.(log|node.(clock|files)))\.ts)/,
+        },
         {
           name: "client",
           test: /src.(concurrency.|(embed.connect|health.autopilot|protocol.(permission|readiness))\.ts)/,
