@@ -12,10 +12,23 @@ import { connect } from "../../src/index.ts";
 import { ANONYMOUS } from "../../src/protocol/identity.ts";
 import type { Response, StatsResult } from "../../src/protocol/responses.ts";
 import { CertificateFolder } from "../support/certificates.ts";
-import { MAIN } from "../support/cli.ts";
+import { MAIN, start } from "../support/cli.ts";
+import { EtcdCluster } from "../support/etcd-cluster.ts";
 import { listen } from "../support/listen.ts";
 import { openNode } from "../support/node.ts";
 import { freeBlock } from "../support/ports.ts";
+import { realEtcd } from "../support/real-etcd.ts";
+
+/** Another user of this machine knows only the port. */
+async function expectOnlyItsPath(url: string): Promise<void> {
+  const { origin, pathname } = new URL(url);
+  for (const path of ["/", "/ui/", pathname.replace(/\w/, "x"), `/ui${pathname}`]) {
+    const refused = await fetch(origin + path);
+    expect([refused.status, await refused.text()]).toEqual([403, expect.not.stringContaining(pathname)]);
+    await using stranger = await connect({ endpoints: `${origin.replace("http", "ws")}${path}socket` });
+    await expect(stranger.get("through")).rejects.toMatchObject({ code: "FORBIDDEN_ORIGIN" });
+  }
+}
 
 test("quorate ui serves the web UI, and connects to the members with its certificates", async () => {
   const certs = await CertificateFolder.make();
@@ -37,16 +50,19 @@ test("quorate ui serves the web UI, and connects to the members with its certifi
   expect((await node.client().get("through")).kvs[0]!.text()).toBe("the page");
   await expect(client.compact(1)).rejects.toMatchObject({ code: "PERMISSION_DENIED" });
 
-  // Another user of this machine knows only the port.
-  const { origin, pathname } = new URL(url);
-  for (const path of ["/", "/ui/", pathname.replace(/\w/, "x"), `/ui${pathname}`]) {
-    const refused = await fetch(origin + path);
-    expect([refused.status, await refused.text()]).toEqual([403, expect.not.stringContaining(pathname)]);
-    await using stranger = await connect({ endpoints: `${origin.replace("http", "ws")}${path}socket` });
-    await expect(stranger.get("through")).rejects.toMatchObject({ code: "FORBIDDEN_ORIGIN" });
-  }
+  await expectOnlyItsPath(url);
   command.kill("SIGINT");
   await ended;
+});
+
+test.skipIf(realEtcd() === undefined)("with etcd too, quorate ui serves only its random path", async () => {
+  await using cluster = await EtcdCluster.start(realEtcd()!, 1);
+  const ui = start(["ui", "--endpoints", cluster.endpoints.join(), "--port", "0"]);
+  await ui.until(({ stdout }) => stdout.includes("\n"));
+  const url = ui.stdout.trim();
+  await using client = await connect({ endpoints: `${url.replace("http", "ws")}socket` });
+  await client.put("through", "the page");
+  await expectOnlyItsPath(url);
 });
 
 test("with etcd, the web UI waits only once for an unresponsive member", async () => {
