@@ -12,7 +12,7 @@ import { ErrorBanner, retryUntilDone, useQuery, useSession, useUnmounted } from 
 import { displayValue, formatCount, keyName, pluralize, timeOfDay, toAddress, truncate } from "./text.ts";
 
 const MAX_ROWS = 100;
-/** A click shows so many more keys of a list's last revision. */
+/** A click shows this many more keys of a list's last revision. */
 const MORE_ROWS = 1_000;
 /** The timeout for loading earlier changes, because one revision may have changed a million keys. */
 const HISTORY_TIMEOUT_MS = 5_000;

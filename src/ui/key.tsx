@@ -56,7 +56,7 @@ export function KeyView({ name: key, past, revisions, changed, restored }: KeyVi
   const { first = 1, samples = [], ownCommand = "quorate" } = revisions ?? {};
   const { client, mayWrite, isStale, isMasked, isEtcd, endpoints, user } = useSession();
   const [known, setKnown] = useState<KeyDetails>();
-  /** The history that the user pages through. It stands still, because new versions would push the old ones away. */
+  /** The history that the user pages through. It is frozen, because new versions would push the old ones away. */
   const [paged, setPaged] = useState<KeyDetails>();
   const [old, setOld] = useState<{ readonly kv: StoredKeyValue | undefined }>();
   const [error, setError] = useState<Error>();

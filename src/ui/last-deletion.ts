@@ -5,9 +5,9 @@ import { BATCH_KEYS, type FolderReader, type PastKey } from "./folder-operations
 import { latestChanges, readChanges, uncompacted } from "./past-changes.ts";
 import { NO_KEY, toAddress } from "./text.ts";
 
-/** `lastEmptyRevision` follows at most so many keys back to their creation. */
+/** `lastEmptyRevision` follows at most this many keys back to their creation. */
 const MAX_STEPS = 50;
-/** `startOfBatches` reads so many revisions. */
+/** `startOfBatches` reads this many revisions. */
 const BATCH_LOOKBACK = 10_000;
 
 /** Even without a quorum, the member still has the history. */

@@ -14,7 +14,7 @@ const REFRESH_MS = 5_000;
 const ETCD_REFRESH_MS = 10_000;
 /** While the member knows no leader, it responds only when this timeout expires. */
 const NO_LEADER_TIMEOUT_MS = 1_000;
-/** The search lists the keys of at most so many leases. */
+/** The search lists the keys of at most this many leases. */
 const MAX_LISTED_LEASES = 50;
 /** It lists the keys of a lease only up to this number. A lock has at most 64 names. */
 const MAX_KEYS_OF_LEASE = 100;

@@ -7,7 +7,7 @@ interface ReadOptions extends Pick<WatchOptions, "prefix" | "noPut" | "onlyReada
   readonly first: number;
   /** Default: the current revision. */
   readonly last?: number;
-  /** The read ends once a later revision follows so many changes. */
+  /** The read ends once a later revision follows this many changes. */
   readonly maxEvents?: number;
   /** A matching change at `last` or later is known. Then the read needs no progress, which an old etcd cannot report. */
   readonly isKnown?: boolean;

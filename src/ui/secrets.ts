@@ -44,7 +44,7 @@ const [WORD_VALUE, LIST_VALUE] = [
 ];
 /** A sentence such as "invalid token: signature mismatch". A real token is no word. */
 const REASON = /^\S*(?:[Tt]oken|[Cc]redentials?): [A-Z]?[a-z]{1,15}[.:]?$/;
-/** JSON in so many nested strings is searched for secrets. A deeper string that names a secret is masked as a whole. */
+/** JSON in this many nested strings is searched for secrets. A deeper string that names a secret is masked as a whole. */
 const MAX_NESTING = 4;
 
 function valueAt(form: RegExp, text: string, at: number): string | undefined {
