@@ -430,7 +430,8 @@ const CASES: Partial<Record<ErrorCode, AdviceCase<Place>>> = {
     advice: "Ask a member that votes",
     provoke: async ({ second }) => {
       await using client = await connect({ endpoints: [second.node!.clientUrl!] });
-      await client.put("a", "1");
+      // A new member serves only once its peers have responded.
+      await until(["UNAVAILABLE"], () => client.put("a", "1"));
     },
     follow: ({ client }) => client.put("a", "1"),
   },

@@ -15,10 +15,14 @@ import { failure, Stage } from "../../support/lock-member.ts";
 import { openNode } from "../../support/node.ts";
 import { services } from "../../support/queue-services.ts";
 
+/** A caller that gives up waits only 200 ms for the outcome, which a busy machine may miss. */
+const onVirtualTime = (body: (client: Client) => Promise<void>) => async () => {
+  const stage = await Stage.open(1);
+  await stage.settle(body((await stage.client()).client));
+};
+
 /** A held lock, and a session that waits for it until `abort`. */
-async function waiting() {
-  const node = await openNode();
-  const client = node.client();
+async function waiting(client: Client) {
   const holder = new Mutex(await Session.open(client), "q");
   await holder.lock();
   const session = await Session.open(client);
@@ -26,39 +30,45 @@ async function waiting() {
   const abort = new AbortController();
   const given = failure(mutex.lock({ signal: abort.signal }));
   while ((await client.get(mutex.key)).count === 0);
-  return { client, holder, session, mutex, abort, given };
+  return { holder, session, mutex, abort, given };
 }
 
-test("a caller that gives up does not delete a key that another process of the lease has taken over", async () => {
-  const { client, holder, session, mutex, abort, given } = await waiting();
-  // The member's lock service does not know the callers in this client.
-  const taken = services(client).lock("q", { lease: session.lease });
-  while ((await client.get(mutex.key)).kvs[0]?.version === 1);
-  abort.abort();
-  expect(await given).toMatchObject({ code: "CANCELLED", outcome: "rejected" });
-  expect((await client.get(mutex.key)).count).toBe(1);
-  await holder.unlock();
-  expect((await taken).key).toEqual(mutex.key);
-});
+test(
+  "a caller that gives up does not delete a key that another process of the lease has taken over",
+  onVirtualTime(async (client) => {
+    const { holder, session, mutex, abort, given } = await waiting(client);
+    // The member's lock service does not know the callers in this client.
+    const taken = services(client).lock("q", { lease: session.lease });
+    while ((await client.get(mutex.key)).kvs[0]?.version === 1);
+    abort.abort();
+    expect(await given).toMatchObject({ code: "CANCELLED", outcome: "rejected" });
+    expect((await client.get(mutex.key)).count).toBe(1);
+    await holder.unlock();
+    expect((await taken).key).toEqual(mutex.key);
+  }),
+);
 
-test("a caller that gives up also deletes a preexisting queue key, unless that key holds the lock", async () => {
-  const { client, holder, session, mutex, abort, given } = await waiting();
-  const lease = (await client.lease.grant(60)).id;
-  // As an earlier process left it.
-  await client.put(`q/${lease.toString(16)}`, "", { lease });
-  const heir = new Mutex(await Session.open(client, { lease }), "q");
-  expect(await heir.tryLock()).toBe(false);
-  expect((await client.get(heir.key)).count).toBe(0);
-  abort.abort();
-  await given;
-  await holder.unlock();
-  await services(client).lock("q", { lease: session.lease });
-  const late = new AbortController();
-  const cut = failure(mutex.lock({ signal: late.signal }));
-  late.abort();
-  await cut;
-  expect((await client.get(mutex.key)).count).toBe(1);
-});
+test(
+  "a caller that gives up also deletes a preexisting queue key, unless that key holds the lock",
+  onVirtualTime(async (client) => {
+    const { holder, session, mutex, abort, given } = await waiting(client);
+    const lease = (await client.lease.grant(60)).id;
+    // As an earlier process left it.
+    await client.put(`q/${lease.toString(16)}`, "", { lease });
+    const heir = new Mutex(await Session.open(client, { lease }), "q");
+    expect(await heir.tryLock()).toBe(false);
+    expect((await client.get(heir.key)).count).toBe(0);
+    abort.abort();
+    await given;
+    await holder.unlock();
+    await services(client).lock("q", { lease: session.lease });
+    const late = new AbortController();
+    const cut = failure(mutex.lock({ signal: late.signal }));
+    late.abort();
+    await cut;
+    expect((await client.get(mutex.key)).count).toBe(1);
+  }),
+);
 
 test("a candidate that resigns while waiting fails its campaign", async () => {
   const node = await openNode();
