@@ -85,12 +85,16 @@ const KINDS: Record<string, (client: Client, name: string, session: Session) => 
   },
 };
 
-async function bufferBytes(): Promise<number> {
-  // Buffers are freed after the collection that finds them dead.
-  for (let i = 0; i < 3; i++) {
+/** On a busy machine, all periodic reads are due after a collection. Their slabs must not count, so `settle` lets them finish. */
+async function bufferBytes(settle?: () => Promise<unknown>): Promise<number> {
+  for (let i = 0; i < 2; i++) {
     gc();
     await new Promise(setImmediate);
+    await settle?.();
   }
+  gc();
+  // Dead buffers are freed in the background, but before the next collection begins.
+  gc();
   return process.memoryUsage().arrayBuffers;
 }
 
@@ -109,7 +113,7 @@ describe.each(["in process", "over a socket"])("%s", (transport) => {
         kept.push(await KINDS[kind]!(client, `name${kept.length}`, session));
         await useUpSlab(client);
       }
-      return await bufferBytes();
+      return await bufferBytes(() => client.get("k").then(() => client.get("k")));
     };
     const before = await grow();
     const each = ((await grow()) - before) / COUNT;
