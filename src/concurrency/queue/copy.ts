@@ -258,12 +258,13 @@ export function planCopy(
   function planPlainJobs(): Step[] {
     const newFailures = inFolder(target.entries, "failed").filter(({ key }) => !wholeKeys.has(toByteString(key)));
     const failedIds = new Set(newFailures.map(({ id }) => id));
-    return [...jobs].flatMap(([id, job]) => {
+    // The source may have the data of a job without its index key, beside an earlier failure of its id.
+    return [...new Map([...wholeJobs, ...jobs])].flatMap(([id, job]) => {
       const [found, dataKey] = [targetJobs.get(id), format.dataKey(id)];
       // Only a delete by hand leaves an index key without its data.
       if (found)
         return found.folder !== "next" && isMissing(dataKey) ? stepsOf(bodyOf(job), [isAsRead(found.key)]) : [];
-      if (job.group !== undefined || failedIds.has(id)) return [];
+      if (!jobs.has(id) || job.group !== undefined || failedIds.has(id)) return [];
       if (job.folder === "next") return stepsOf(bodyOf(job));
       return hasData(job) ? stepsOf([job.key, ...bodyOf(job)]) : [];
     });
@@ -273,8 +274,9 @@ export function planCopy(
   function planFailures(): Step[] {
     const failures = inFolder(source.entries, "failed").sort((a, b) => compareBytes(a.key, b.key));
     const lastKeys = new Map(failures.map(({ id, key }) => [id, key]));
+    const hasJob = (id: string): boolean => jobs.has(id) || targetJobs.has(id);
     return failures.flatMap(({ id, key }) =>
-      stepsOf(isMissing(key) && lastKeys.get(id) === key && !jobs.has(id!) ? [key, format.hintKey(id!)] : [key]),
+      stepsOf(isMissing(key) && lastKeys.get(id) === key && !hasJob(id!) ? [key, format.hintKey(id!)] : [key]),
     );
   }
 
