@@ -191,6 +191,8 @@ interface GroupPlan {
   readonly head: readonly Step[];
   /** The target has the group's tail, but not its head. */
   readonly hasBegun: boolean;
+  /** The group, if its head has passed a job that was deleted by hand. Only such a job leaves its data behind. */
+  readonly skipped: readonly string[];
 }
 
 /**
@@ -234,6 +236,8 @@ export function planCopy(
     const hasEnded = (job: Entry): boolean => sameHead !== undefined && compareJobs(job, sameHead) < 0;
     // Even a head without data hands over to the next job, when it fails.
     const missing = members.filter((job) => !same.has(job.id) && !hasEnded(job) && (hasData(job) || isHead(job)));
+    const wasSkipped = (job: Entry): boolean =>
+      hasEnded(job) && !targetJobs.has(job.id!) && revisionOf(format.dataKey(job.id!)) > 0;
     const last = missing.findLast(({ number }) => number)?.number ?? 0;
     const ends = [format.headKey(group), format.tailKey(group)] as const;
     const [headPlace, tail] = ends.map((key) => (isMissing(key) ? wholeKeys : targetKeys).get(toByteString(key)));
@@ -252,6 +256,7 @@ export function planCopy(
       inbox: stepsOfAll(inFolder(missing, "inbox")),
       head: stepsOfAll(missing.filter(isHead)),
       hasBegun: last > 0 && !head && revisionOf(ends[1]) > 0,
+      skipped: members.some(wasSkipped) ? [group] : [],
     };
   }
 
@@ -301,6 +306,7 @@ export function planCopy(
     // Last, because a schedule at once adds the jobs of the ticks that it has missed.
     inFolder(source.entries, "schedules").flatMap(({ key }) => stepsOf([key])),
   ];
+  for (const { skipped } of groups) groupsLeftOut.push(...skipped);
   return { batches: phases.flatMap(batchesOf), groupsLeftOut };
 }
 
