@@ -24,7 +24,7 @@ export const restoredText = (count: number): string => `${pluralize(count, "key"
 
 const TOO_LARGE = "too large for a write that cannot overwrite a new value";
 const HAS_GROUPS =
-  "the queue has other jobs of groups by now. To run the old jobs, restore a backup, and run a worker on the restored store. It must skip the jobs that this store has";
+  "the groups of the queue have changed since then. To run the old jobs, restore a backup, and run a worker on the restored store. It must skip the jobs that this store has";
 
 const byReason = (keys: readonly LeftOut[]) => [
   ...Map.groupBy(keys, ({ isQueue }) => (isQueue ? HAS_GROUPS : TOO_LARGE)),

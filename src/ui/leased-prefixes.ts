@@ -67,7 +67,7 @@ export async function searchLeases(client: Client, { isEtcd, leader }: UiSession
   const { prefixes: locks, isIncomplete } = await prefixesOf(client, leases, { signal, timeoutMs });
   // The keys of a queue's workers end with their lease too.
   const candidates = [...locks].filter(([, name]) =>
-    possibleFoldersOf(name).some(({ prefix, isOfWorkers }) => isOfWorkers && prefix.length === name.length),
+    possibleFoldersOf(name).some(({ prefix, kind }) => kind === "workers" && prefix.length === name.length),
   );
   await Promise.all(
     candidates.map(async ([address, prefix]) => {

@@ -13,15 +13,21 @@ import type { ClientView } from "../../client/namespace.ts";
 import type { KeyValue } from "../../protocol/key-value.ts";
 import type { Compare } from "../../protocol/requests.ts";
 import { parsedOrUndefined } from "../json.ts";
-import { PRIORITIES, placeOf, placeValue, QueueFormat, scheduleOf, WAITING_FOLDERS } from "./format.ts";
+import {
+  type PossibleFolder,
+  PRIORITIES,
+  placeOf,
+  placeValue,
+  possibleFoldersOf,
+  QueueFormat,
+  scheduleOf,
+  WAITING_FOLDERS,
+} from "./format.ts";
 import type { Priority } from "./job.ts";
 import { hasValue, isUnchanged } from "./writes.ts";
 
 /** A step has at most four keys, and etcd allows 128 reads in a transaction. */
 const BATCH_STEPS = 32;
-/** The slash between the name of a queue and a folder. */
-const FOLDER =
-  /(?<=.)\/(?=(?:(ready|delayed)(?:-(high|low))?|(running|failed|inbox|held|next|heads|tails|schedules|data|at))\/)/gs;
 
 /** A key that shows by its name and its value that it belongs to a queue. The keys in `data/` and `at/` do not. */
 export interface Entry extends Pick<KeyValue, "key" | "modRevision"> {
@@ -92,25 +98,28 @@ function fieldsOf(format: QueueFormat, folder: string, priority: Priority, kv: K
   }
 }
 
+/** The keys of workers are never copied. */
+const foldersOf = (key: Uint8Array): readonly PossibleFolder[] =>
+  possibleFoldersOf(key).filter(({ kind }) => kind !== "workers");
+
 /** The names, as byte strings, of the queues that could have this key. An id may itself look like the key of a queue. */
 export function queuesOf(key: Uint8Array): readonly string[] {
-  return [...toByteString(key).matchAll(FOLDER)].map(({ input, index }) => input.slice(0, index));
+  return foldersOf(key).map(({ queue }) => toByteString(queue));
 }
 
 /** False if the name alone shows that `entryOf` returns undefined. */
 export function mayBeEntry(key: Uint8Array): boolean {
-  return [...toByteString(key).matchAll(FOLDER)].some(([, , , folder]) => folder !== "data" && folder !== "at");
+  return foldersOf(key).some(({ kind }) => kind !== "data" && kind !== "at");
 }
 
 export function entryOf(kv: KeyValue): Entry | undefined {
   if (kv.lease) return undefined;
-  for (const match of toByteString(kv.key).matchAll(FOLDER)) {
-    const [{ input, index }, [, waiting, priority = "normal", folder = waiting!]] = [match, match];
-    const fields = fieldsOf(new QueueFormat(kv.key.subarray(0, index)), folder, priority as Priority, kv);
+  for (const { queue, kind: folder, priority } of foldersOf(kv.key)) {
+    const fields = fieldsOf(new QueueFormat(queue), folder, priority, kv);
     if (fields === undefined) continue;
     const [{ id, group, number, place }, { key, modRevision }] = [fields, kv];
     // The key may be a view of a whole response.
-    return { queue: input.slice(0, index), folder, key: unshared(key), modRevision, id, group, number, place };
+    return { queue: toByteString(queue), folder, key: unshared(key), modRevision, id, group, number, place };
   }
   return undefined;
 }

@@ -155,7 +155,8 @@ class Search {
         .map((folder) => ({ ...folder, key })),
     );
     await inParallel([...Map.groupBy(found, ({ prefix }) => toByteString(prefix)).values()], async (inFolder) => {
-      const [{ queue, isOfWorkers, key }, { key: last }] = [inFolder[0]!, inFolder.at(-1)!];
+      const [{ queue, kind, key }, { key: last }] = [inFolder[0]!, inFolder.at(-1)!];
+      const isOfWorkers = kind === "workers";
       const [name, format] = [toByteString(queue), new QueueFormat(queue)];
       if (this.#queues.has(name) && !isOfWorkers) return;
       this.#cost += CHECK_COST;
