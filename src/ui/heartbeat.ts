@@ -4,7 +4,7 @@ import { StoreError } from "../base/errors.ts";
 import type { Client } from "../client/client.ts";
 
 const INTERVAL_MS = 3_000;
-/** After so long without a response, the views are marked as stale. */
+/** After this long without a response, the views are marked as stale. */
 const SILENCE_MS = 3_000;
 
 /** When the member last responded, as Unix time in milliseconds. `undefined` while it responds. */

@@ -2,7 +2,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { clearDrafts } from "./editor.tsx";
 
-/** After so long without a response, the form says what may be the reason. */
+/** After this long without a response, the form says what may be the reason. */
 const SLOW_MS = 3_000;
 
 /** The credentials are only in memory, so a reload discards them. */

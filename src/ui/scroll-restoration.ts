@@ -1,6 +1,6 @@
 /** "Back" and "Forward" return to the place in a list. The browser would scroll too early, before the list has loaded. */
 
-/** The view has so long to load. */
+/** The view has this long to load. */
 const LOAD_MS = 10_000;
 
 /** Call it before any other listener for `hashchange` is added, because those replace the view. */

@@ -3,11 +3,11 @@
  * its type (`FROM_CLIENT`, `FROM_SERVER`). These fields follow, each with its length in bytes:
  *
  *    client                                      server
- *    hello   version, [window for chunks]    ->
+ *    hello   version, [window for chunks]   ->
  *                                           <-   hello     version, ids, limits
  *    call    call: 4 | timeout in ms: 4 | flags: 1 | [operation: 24] | request ->
- *                                           <-   chunk      call: 4 | list: 4 | key-values
- *    chunkCredit  bytes: 4                   ->
+ *                                           <-   chunk     call: 4 | list: 4 | key-values
+ *    chunkCredit  bytes: 4                  ->
  *                                           <-   response  call: 4 | response
  *                                           <-   error     call: 4 | error
  *    cancel  call: 4                        ->
