@@ -12,6 +12,10 @@ export const button = (page: Page, name: string): Locator => page.getByRole("but
 
 export const editor = (page: Page): Locator => page.getByRole("textbox", { name: "New value" });
 
+/** Waits until the expression is true. `page.waitForFunction` repeats it with `eval`, which the page's policy forbids. */
+export const untilTrue = (page: Page, expression: string): Promise<void> =>
+  expect.poll(() => page.evaluate(expression), { interval: 20 }).toBe(true);
+
 /** Replaces the text of a field key by key. Each key goes to the element that has the focus by then. */
 export async function typeInto(field: Locator, text: string): Promise<void> {
   await field.press("ControlOrMeta+A");

@@ -7,7 +7,7 @@ import { built } from "../../support/build.ts";
 import { upTo } from "../../support/queues.ts";
 import { describeEachStore, fill, SLOW_LINK, type Store } from "../../support/ui-stores.ts";
 import { processWarnings } from "../../support/warnings.ts";
-import { button, FAST_POLLS, failAll, typeInto, visit } from "../../support/web-ui.ts";
+import { button, FAST_POLLS, failAll, typeInto, untilTrue, visit } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
 requireBrowser();
@@ -168,7 +168,7 @@ describeEachStore(
       await button(page, "Retry all").click();
       await page.evaluate('holdAfter = "data/job-"');
       await button(page, "Retry 18 jobs").click();
-      await page.waitForFunction("window.release !== undefined");
+      await untilTrue(page, "window.release !== undefined");
       const progress = page.getByText("0 of 18 failed jobs retried …");
       await link(page, "0 delayed").click();
       await page.getByRole("heading", { name: "Delayed jobs" }).waitFor();

@@ -17,6 +17,7 @@ import { temporaryDir } from "../../support/directory.ts";
 import { listen } from "../../support/listen.ts";
 import { openNode } from "../../support/node.ts";
 import { freeBlock } from "../../support/ports.ts";
+import { untilTrue } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
 requireBrowser();
@@ -334,7 +335,7 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     // Browsers draw nothing in a hidden tab.
     await page.evaluate("held = []");
     await node.client().put("at first", "1");
-    await page.waitForFunction("held.length > 0", undefined, { polling: 20 });
+    await untilTrue(page, "held.length > 0");
     await look(true);
     await closed;
     await node.client().put("meanwhile", "1");

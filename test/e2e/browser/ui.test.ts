@@ -36,7 +36,7 @@ import { openNode } from "../../support/node.ts";
 import { cpuSeconds } from "../../support/process-stats.ts";
 import { realEtcd } from "../../support/real-etcd.ts";
 import { processWarnings } from "../../support/warnings.ts";
-import { failAll } from "../../support/web-ui.ts";
+import { failAll, untilTrue } from "../../support/web-ui.ts";
 
 const browser = sharedBrowser();
 requireBrowser();
@@ -140,10 +140,10 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
       expect(await page.getByRole("treeitem").count()).toBeLessThan(100);
       const [before, begun] = [sent, cpuSeconds(cluster.members[0]!.process.pid!)];
       for (let i = 0; i < 10; i++) {
-        await page.waitForFunction("next !== undefined");
+        await untilTrue(page, "next !== undefined");
         await page.evaluate("{ const f = next; next = undefined; f(); }");
       }
-      await page.waitForFunction("next !== undefined");
+      await untilTrue(page, "next !== undefined");
       // Two requests per poll, plus pings. Reloading the open folders would take four more.
       expect(sent - before).toBeLessThan(35);
       const asked = cpuSeconds(cluster.members[0]!.process.pid!);
@@ -335,10 +335,10 @@ describe.skipIf(BROWSER === undefined)("in Chromium (skipped if not installed)",
     const line = page.getByRole("img", { name: "Memory" }).locator("path").last();
     await line.waitFor({ state: "attached" });
     for (let i = 0; i < 5; i++) {
-      await page.waitForFunction("next !== undefined");
+      await untilTrue(page, "next !== undefined");
       await page.evaluate("{ const f = next; next = undefined; f(); }");
     }
-    await page.waitForFunction("next !== undefined");
+    await untilTrue(page, "next !== undefined");
     expect((await line.getAttribute("d"))!.match(/L/g)!.length).toBeGreaterThan(2);
   });
 
